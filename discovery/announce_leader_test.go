@@ -19,25 +19,26 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/sdk"
 )
 
 func openSession(t *testing.T, c *sdk.Client, ttl time.Duration) *sdk.Session {
 	t.Helper()
-	s := must(sdk.NewSession(t.Context(), c, sdk.WithTTL(ttl)))(t)
+	s := must.Have(sdk.NewSession(t.Context(), c, sdk.WithTTL(ttl)))(t)
 	t.Cleanup(func() { s.Close(t.Context()) })
 	return s
 }
 
 func campaign(t *testing.T, s *sdk.Session, name string) *election.Leadership {
 	t.Helper()
-	return must(election.New(s, name).Campaign(t.Context(), nil))(t)
+	return must.Have(election.New(s, name).Campaign(t.Context(), nil))(t)
 }
 
 func announceLeader(t *testing.T, l *election.Leadership, in discovery.Instance) *discovery.Announcement {
 	t.Helper()
-	a := must(discovery.AnnounceLeader(t.Context(), l, in))(t)
+	a := must.Have(discovery.AnnounceLeader(t.Context(), l, in))(t)
 	t.Cleanup(func() { a.Close(t.Context()) })
 	return a
 }
@@ -95,7 +96,7 @@ func (s succession) startSecond() {
 	running.Go(func() { lead(s.Context(), s.client, candidate(s.svc, 2), time.Minute) })
 	s.Cleanup(running.Wait)
 	cluster.Eventually(s, 30*time.Second, 5*time.Millisecond, "the second candidate waits", func() bool {
-		return must(s.client.Get(s.Context(), s.svc+"/", sdk.WithPrefix()))(s.T).Count == 2
+		return must.Have(s.client.Get(s.Context(), s.svc+"/", sdk.WithPrefix()))(s.T).Count == 2
 	})
 }
 
@@ -127,9 +128,9 @@ func (s succession) startProcess(ttl time.Duration) *cluster.Daemon {
 // such revisions, but a query can miss one.
 func (s succession) checkHistory(after int64) {
 	prefix := strings.TrimSuffix(discovery.Ref{NS: "default", Svc: s.svc, ID: "x"}.InstanceKey(), "x")
-	last := must(s.client.Get(s.Context(), prefix))(s.T).Header.Revision
+	last := must.Have(s.client.Get(s.Context(), prefix))(s.T).Header.Revision
 	for rev := after + 1; rev <= last; rev++ {
-		if r := must(s.client.Get(s.Context(), prefix, sdk.WithPrefix(), sdk.WithRev(rev)))(s.T); r.Count > 1 {
+		if r := must.Have(s.client.Get(s.Context(), prefix, sdk.WithPrefix(), sdk.WithRev(rev)))(s.T); r.Count > 1 {
 			s.Errorf("revision %d has %d instances", rev, r.Count)
 		}
 	}
@@ -137,14 +138,14 @@ func (s succession) checkHistory(after int64) {
 
 func TestDNSNeverListsTwoLeaders(t *testing.T) {
 	if args := strings.Fields(os.Getenv(leaderEnv)); len(args) > 0 {
-		c := must(sdk.Open(t.Context(), sdk.Config{Endpoints: args[:1]}))(t)
-		t.Fatal(lead(t.Context(), c, candidate(args[1], 1), must(time.ParseDuration(args[2]))(t)))
+		c := must.Have(sdk.Open(t.Context(), sdk.Config{Endpoints: args[:1]}))(t)
+		t.Fatal(lead(t.Context(), c, candidate(args[1], 1), must.Have(time.ParseDuration(args[2]))(t)))
 	}
 
 	addr := cluster.FreeAddr(t)
 	server := cluster.Start(t, 1, "--dns-listen="+addr).Members[0]
 	server.DNS = addr
-	c := must(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{server.Client}}))(t)
+	c := must.Have(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{server.Client}}))(t)
 	t.Cleanup(func() { c.Close() })
 
 	// thaw resumes a frozen former leader, and waits until it campaigns again.
@@ -153,7 +154,7 @@ func TestDNSNeverListsTwoLeaders(t *testing.T) {
 		d.Resume(s)
 		cluster.Eventually(s, 30*time.Second, 5*time.Millisecond, "the former leader waits", func() bool {
 			s.resolve()
-			return must(c.Get(s.Context(), s.svc+"/", sdk.WithPrefix()))(s.T).Count == 2
+			return must.Have(c.Get(s.Context(), s.svc+"/", sdk.WithPrefix()))(s.T).Count == 2
 		})
 	}
 	for svc, depose := range map[string]func(succession){
@@ -192,15 +193,15 @@ func TestDNSNeverListsTwoLeaders(t *testing.T) {
 			d := s.startProcess(time.Hour)
 			d.Pause(s)
 			oldest := sdk.WithSort(sdk.SortByCreate, sdk.Ascending)
-			kv, _ := must(c.Get(s.Context(), s.svc+"/", sdk.WithPrefix(), oldest))(s.T).First()
-			must(c.Delete(s.Context(), kv.Key))(s.T)
+			kv, _ := must.Have(c.Get(s.Context(), s.svc+"/", sdk.WithPrefix(), oldest))(s.T).First()
+			must.Have(c.Delete(s.Context(), kv.Key))(s.T)
 			thaw(s, d)
 		},
 	} {
 		t.Run(svc, func(t *testing.T) {
 			t.Parallel()
 			s := succession{t, server, c, svc}
-			before := must(c.Get(t.Context(), svc))(t).Header.Revision
+			before := must.Have(c.Get(t.Context(), svc))(t).Header.Revision
 			depose(s)
 			s.await("10.0.0.2")
 			s.checkHistory(before)
@@ -229,7 +230,7 @@ func TestLeaderInstanceEndsWithoutASuccessorAndSparesOthers(t *testing.T) {
 		l := campaign(t, s, "shard/b")
 		a := announceLeader(t, l, candidate("db", 3))
 		announceLeader(t, l, candidate("db", 4))
-		must(c.Delete(t.Context(), a.Ref().InstanceKey()))(t)
+		must.Have(c.Delete(t.Context(), a.Ref().InstanceKey()))(t)
 		time.Sleep(time.Second)
 		wantInstances(t, c, "c1", "c2", "c3", "c4")
 
@@ -250,7 +251,7 @@ func TestDeposedLeaderCannotRegisterBeforeItNotices(t *testing.T) {
 		c := membertest.Open(t).Client(t)
 		s := openSession(t, c, time.Minute)
 		former := campaign(t, s, "db")
-		must(c.Delete(t.Context(), former.Key()))(t)
+		must.Have(c.Delete(t.Context(), former.Key()))(t)
 		announceLeader(t, campaign(t, s, "db"), candidate("db", 2))
 
 		_, err := discovery.AnnounceLeader(t.Context(), former, candidate("db", 1))
@@ -273,12 +274,12 @@ func TestLeaderWaitsForAPredecessorThatItMayNotDelete(t *testing.T) {
 		}})
 		var network membertest.Network
 		network.Set("m:1", m)
-		remote := must(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"m:1"}, Dial: network.Dial}))(t)
+		remote := must.Have(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"m:1"}, Dial: network.Dial}))(t)
 		t.Cleanup(func() { remote.Close() })
 		former := campaign(t, openSession(t, remote, time.Minute), "db")
 		announceLeader(t, former, candidate("db", 1))
 		network.Set("m:1", nil)
-		must(c.Delete(t.Context(), former.Key()))(t)
+		must.Have(c.Delete(t.Context(), former.Key()))(t)
 		l := campaign(t, openSession(t, c, time.Minute), "db")
 
 		denied.Store(true)
@@ -300,7 +301,7 @@ func TestLeaderInstanceClosedInAnOutageIsRemovedAfterwards(t *testing.T) {
 		m := membertest.Open(t)
 		var network membertest.Network
 		network.Set("m:1", m)
-		c := must(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"m:1"}, Dial: network.Dial}))(t)
+		c := must.Have(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"m:1"}, Dial: network.Dial}))(t)
 		t.Cleanup(func() { c.Close() })
 		l := campaign(t, openSession(t, c, time.Hour), "db")
 		a := announceLeader(t, l, candidate("db", 1))

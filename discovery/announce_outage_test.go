@@ -16,25 +16,16 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-func must[T any](v T, err error) func(*testing.T) T {
-	return func(t *testing.T) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return v
-	}
-}
-
 // announce registers an instance until the test ends.
 func announce(t *testing.T, c *sdk.Client, in discovery.Instance) *discovery.Announcement {
 	t.Helper()
-	a := must(discovery.Announce(t.Context(), c, in))(t)
+	a := must.Have(discovery.Announce(t.Context(), c, in))(t)
 	t.Cleanup(func() { a.Close(t.Context()) })
 	return a
 }
@@ -43,7 +34,9 @@ func announce(t *testing.T, c *sdk.Client, in discovery.Instance) *discovery.Ann
 func findMember(t *testing.T, cluster *mustertest.Cluster, leader bool) int {
 	c := cluster.Client()
 	for i, endpoint := range cluster.Endpoints() {
-		s := must(pb.NewMaintenanceClient(must(c.ConnTo(endpoint))(t)).Status(t.Context(), &pb.StatusRequest{}))(t)
+		s := must.Have(pb.NewMaintenanceClient(must.Have(c.ConnTo(endpoint))(t)).Status(
+			t.Context(), &pb.StatusRequest{},
+		))(t)
 		if (s.Leader == s.Header.MemberId) == leader {
 			return i
 		}
@@ -148,7 +141,7 @@ func TestReportWithoutADeadlineFailsInAnOutage(t *testing.T) {
 		m := membertest.Open(t)
 		var network membertest.Network
 		network.Set("m:1", m)
-		c := must(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"m:1"}, Dial: network.Dial}))(t)
+		c := must.Have(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"m:1"}, Dial: network.Dial}))(t)
 		t.Cleanup(func() { c.Close() })
 		a := announce(t, c, web(80))
 
@@ -178,7 +171,7 @@ func TestDisplacedCopyLogsOnceAndReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := membertest.Open(t).Client(t)
 		first := announce(t, c, web(80))
-		must(c.Delete(t.Context(), first.Ref().InstanceKey()))(t) // not a displacement
+		must.Have(c.Delete(t.Context(), first.Ref().InstanceKey()))(t) // not a displacement
 		time.Sleep(time.Minute)
 
 		for round := 1; round <= 2; round++ {

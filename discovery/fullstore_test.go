@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -36,22 +37,17 @@ func openFullStore(t *testing.T) *fullStore {
 	s.Client = s.decodeMember.Client(t)
 	s.registry = discovery.NewRegistry(discovery.RegistryConfig{Store: s.Client, Held: true, MaxOps: 6})
 	lease, err := s.Grant(t.Context(), time.Hour)
-	s.must(err)
+	must.Do(s.t, err)
 	s.lease = lease.ID
-	s.must(s.registry.Register(t.Context(), s.lease, discovery.Registration{Instance: webInstance("a")}, discovery.Registration{Instance: webInstance("b")}))
+	must.Do(s.t, s.registry.Register(t.Context(), s.lease, discovery.Registration{
+		Instance: webInstance("a"),
+	}, discovery.Registration{Instance: webInstance("b")}))
 	return s
-}
-
-func (s *fullStore) must(err error) {
-	s.t.Helper()
-	if err != nil {
-		s.t.Fatal(err)
-	}
 }
 
 func (s *fullStore) setQuota(bytes int64) {
 	_, err := s.decodeMember.Propose(s.t.Context(), machine.SetSettings, machine.Settings{Quota: bytes}.Encode(), auth.Root, 0)
-	s.must(err)
+	must.Do(s.t, err)
 }
 
 // fill uses up the store's quota. If reserveToo is set, it also uses up the space that is reserved
@@ -62,7 +58,7 @@ func (s *fullStore) fill(reserveToo bool) {
 		if _, err := s.Put(s.t.Context(), discovery.Prefix+"note/x", make([]byte, size)); errors.Is(err, sdk.ErrNoSpace) {
 			size /= 4
 		} else {
-			s.must(err)
+			must.Do(s.t, err)
 		}
 	}
 }
@@ -71,7 +67,7 @@ func (s *fullStore) fill(reserveToo bool) {
 func (s *fullStore) expect(want string) {
 	s.t.Helper()
 	records, _, err := s.registry.List(s.t.Context(), "", "")
-	s.must(err)
+	must.Do(s.t, err)
 	var got []string
 	for _, r := range records {
 		got = append(got, fmt.Sprintf("%s:%v", r.Ref.ID, discovery.Effective(&r.Instance, r.Health, r.Override, false)))
@@ -110,7 +106,7 @@ func TestFailuresAndDrainsTakeEffectAtAnyFillLevel(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := openFullStore(t)
 				s.fill(false)
-				s.must(c.do(s))
+				must.Do(s.t, c.do(s))
 				s.expect("a:" + c.status + " b:PASSING")
 			})
 		})
@@ -139,7 +135,7 @@ func TestFullStoreAcceptsRecoveriesDespiteRejectedInstances(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 		s.expect("a:CRITICAL b:PASSING")
-		s.must(s.setHealth("a", discovery.StatusPassing))
+		must.Do(s.t, s.setHealth("a", discovery.StatusPassing))
 		s.expect("a:PASSING b:PASSING")
 	})
 }
@@ -172,9 +168,9 @@ func TestDrainsEndAndInstancesAreRemovedAtAnyFillLevel(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s, ctx, drain := openFullStore(t), t.Context(), discovery.Override{Admin: discovery.AdminDrain}
 			_, err := discovery.SetOverride(ctx, s.Client, webRef("a"), drain, time.Hour)
-			s.must(err)
+			must.Do(s.t, err)
 			_, err = discovery.SetNodeOverride(ctx, s.Client, "b", drain, time.Hour)
-			s.must(err)
+			must.Do(s.t, err)
 			s.fill(reserveToo)
 			for _, wantRev := range []bool{true, false} {
 				rev, err := discovery.EndOverride(ctx, s.Client, webRef("a"), "me", "")
@@ -183,10 +179,10 @@ func TestDrainsEndAndInstancesAreRemovedAtAnyFillLevel(t *testing.T) {
 				}
 			}
 			_, err = discovery.EndNodeOverride(ctx, s.Client, "b", "me", "")
-			s.must(err)
+			must.Do(s.t, err)
 			s.expect("a:PASSING b:PASSING")
 			_, err = discovery.Remove(ctx, s.Client, webRef("b"), "me", "")
-			s.must(err)
+			must.Do(s.t, err)
 			s.expect("a:PASSING")
 		})
 	}
@@ -196,10 +192,10 @@ func TestAnnouncementReturnsWhenStoreHasRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openFullStore(t)
 		a, err := discovery.Announce(t.Context(), s.Client, webInstance("c"))
-		s.must(err)
-		defer func() { s.must(a.Close(t.Context())) }()
+		must.Do(s.t, err)
+		defer func() { must.Do(s.t, a.Close(t.Context())) }()
 		s.fill(true)
-		s.must(a.Report(t.Context(), discovery.StatusCritical, "broken"))
+		must.Do(s.t, a.Report(t.Context(), discovery.StatusCritical, "broken"))
 		<-time.After(time.Minute)
 		s.expect("a:PASSING b:PASSING")
 		s.setQuota(1 << 30)
@@ -213,35 +209,35 @@ func TestAnEvictionIsReportedOnceAndOtherLossesEveryTime(t *testing.T) {
 		s, ctx := openFullStore(t), t.Context()
 		losses := func() (got string) {
 			info, err := s.TimeToLive(ctx, s.lease, true)
-			s.must(err)
+			must.Do(s.t, err)
 			lost, err := s.registry.TakeLosses(ctx, s.lease, info.Keys)
-			s.must(err)
+			must.Do(s.t, err)
 			for _, l := range lost {
 				got += fmt.Sprintf("%s taken=%t;", l.Ref.ID, l.Now != nil)
 			}
 			return got
 		}
-		s.must(s.registry.Evict(ctx, s.lease+1, webRef("a")))
+		must.Do(s.t, s.registry.Evict(ctx, s.lease+1, webRef("a")))
 		s.expect("a:PASSING b:PASSING")
-		s.must(s.registry.Evict(ctx, s.lease, webRef("a")))
-		s.must(s.registry.Register(ctx, 0, discovery.Registration{Instance: webInstance("a")}))
+		must.Do(s.t, s.registry.Evict(ctx, s.lease, webRef("a")))
+		must.Do(s.t, s.registry.Register(ctx, 0, discovery.Registration{Instance: webInstance("a")}))
 		_, err := discovery.Remove(ctx, s.Client, webRef("b"), "", "")
-		s.must(err)
+		must.Do(s.t, err)
 		if got, want := losses(), "a taken=true;b taken=false;"; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 		_, err = discovery.Remove(ctx, s.Client, webRef("a"), "", "")
-		s.must(err)
+		must.Do(s.t, err)
 		for _, want := range []string{"a taken=false;b taken=false;", "b taken=false;", "b taken=false;"} {
 			if got := losses(); got != want {
 				t.Errorf("got %q, want %q", got, want)
 			}
 		}
-		s.must(s.registry.Register(ctx, 0, discovery.Registration{Instance: webInstance("a")}))
+		must.Do(s.t, s.registry.Register(ctx, 0, discovery.Registration{Instance: webInstance("a")}))
 
-		s.must(s.registry.Register(ctx, s.lease, discovery.Registration{Instance: webInstance("b")}))
+		must.Do(s.t, s.registry.Register(ctx, s.lease, discovery.Registration{Instance: webInstance("b")}))
 		s.fill(true)
-		s.must(s.registry.Evict(ctx, s.lease, webRef("b")))
+		must.Do(s.t, s.registry.Evict(ctx, s.lease, webRef("b")))
 		s.expect("a:PASSING")
 	})
 }
@@ -254,9 +250,9 @@ func TestDrainOfAStoppedInstanceCanBeExtended(t *testing.T) {
 				discovery.Override{Admin: discovery.AdminDrain}, d)
 			return err
 		}
-		s.must(drain("a", time.Minute))
-		s.must(s.registry.Deregister(t.Context(), s.lease, webRef("a"), webRef("b")))
-		s.must(drain("a", time.Hour))
+		must.Do(s.t, drain("a", time.Minute))
+		must.Do(s.t, s.registry.Deregister(t.Context(), s.lease, webRef("a"), webRef("b")))
+		must.Do(s.t, drain("a", time.Hour))
 
 		_, weight := discovery.SetOverride(t.Context(), s.Client, webRef("a"), discovery.Override{Weight: 5}, time.Hour)
 		for name, err := range map[string]error{
@@ -268,7 +264,7 @@ func TestDrainOfAStoppedInstanceCanBeExtended(t *testing.T) {
 		}
 
 		s.fill(false)
-		s.must(drain("a", 2*time.Hour))
+		must.Do(s.t, drain("a", 2*time.Hour))
 		s.fill(true)
 		if err := drain("a", 3*time.Hour); !errors.Is(err, sdk.ErrNoSpace) || errors.Is(err, discovery.ErrRemoved) {
 			t.Errorf("with an exhausted reserve: got %v, want ErrNoSpace", err)

@@ -10,13 +10,14 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
 // freeze gives a prefix a quota that allows no growth.
 func (s *fullStore) freeze(prefix string) {
 	_, err := s.decodeMember.Propose(s.t.Context(), machine.SetQuota, machine.PrefixQuota{Prefix: prefix}.Encode(), auth.Root, 0)
-	s.must(err)
+	must.Do(s.t, err)
 }
 
 func TestFailuresAndDrainsPassAFullPrefixQuota(t *testing.T) {
@@ -24,7 +25,9 @@ func TestFailuresAndDrainsPassAFullPrefixQuota(t *testing.T) {
 		s := openFullStore(t)
 		s.freeze(discovery.Prefix)
 		failed := discovery.Health{Status: discovery.StatusCritical}
-		s.must(s.registry.SetHealth(t.Context(), s.lease, map[discovery.Ref]discovery.Health{webRef("a"): failed}))
+		must.Do(s.t, s.registry.SetHealth(
+			t.Context(), s.lease, map[discovery.Ref]discovery.Health{webRef("a"): failed},
+		))
 		draining := webInstance("b")
 		draining.State = discovery.StateDraining
 		err := s.registry.Register(t.Context(), s.lease, discovery.Registration{Instance: webInstance("c")}, discovery.Registration{Instance: draining})
@@ -34,9 +37,9 @@ func TestFailuresAndDrainsPassAFullPrefixQuota(t *testing.T) {
 		s.expect("a:CRITICAL b:DRAINING")
 		drain := discovery.Override{Admin: discovery.AdminDrain}
 		_, err = discovery.SetOverride(t.Context(), s.Client, webRef("a"), drain, time.Hour)
-		s.must(err)
+		must.Do(s.t, err)
 		_, err = discovery.SetNodeOverride(t.Context(), s.Client, "b", drain, time.Hour)
-		s.must(err)
+		must.Do(s.t, err)
 	})
 }
 

@@ -18,15 +18,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
 
 var errReset = status.Error(codes.Unavailable, "connection reset by the test")
 
@@ -92,7 +86,7 @@ func (l *link) sever() {
 
 func connect(t *testing.T, dial func(context.Context, string) (net.Conn, error), endpoints ...string) *sdk.Client {
 	t.Helper()
-	c := must(sdk.Open(t.Context(), sdk.Config{Endpoints: endpoints, Dial: dial}))
+	c := must.Get(sdk.Open(t.Context(), sdk.Config{Endpoints: endpoints, Dial: dial}))
 	t.Cleanup(func() { _ = c.Close() })
 	return c
 }
@@ -104,7 +98,9 @@ type interceptor func(request any, execute func()) error
 // intercepted returns a client whose calls reach the member through a proxy.
 func intercepted(t *testing.T, m *membertest.Member, intercept interceptor) *sdk.Client {
 	t.Helper()
-	up := must(grpc.NewClient("passthrough:///member", grpc.WithContextDialer(m.Dial), grpc.WithTransportCredentials(insecure.NewCredentials())))
+	up := must.Get(grpc.NewClient("passthrough:///member", grpc.WithContextDialer(
+		m.Dial,
+	), grpc.WithTransportCredentials(insecure.NewCredentials())))
 	t.Cleanup(func() { _ = up.Close() })
 	return proxied(t, up, intercept)
 }

@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -39,18 +40,18 @@ func TestLeaseAbandonedInAnOutageIsRevokedAfterIt(t *testing.T) {
 			direct, client := l.member.Client(t), connect(t, l.dial, "m:1")
 			var opts []sdk.SessionOption
 			if c.adopted {
-				opts = append(opts, sdk.WithSessionLease(must(direct.Grant(t.Context(), 10*time.Second)).ID))
+				opts = append(opts, sdk.WithSessionLease(must.Get(direct.Grant(t.Context(), 10*time.Second)).ID))
 			}
-			s := must(sdk.NewBubbleSession(t.Context(), client, opts...))
+			s := must.Get(sdk.NewBubbleSession(t.Context(), client, opts...))
 			// A second session keeps the lease alive. This imitates a cluster that extends all
 			// leases when it recovers from an outage.
-			defer must(sdk.NewBubbleSession(t.Context(), direct, sdk.WithSessionLease(s.Lease()))).Orphan()
+			defer must.Get(sdk.NewBubbleSession(t.Context(), direct, sdk.WithSessionLease(s.Lease()))).Orphan()
 			l.sever()
 			c.end(t, s)
 			time.Sleep(40 * time.Second)
 			l.cut.Store(false)
 			time.Sleep(5 * time.Second)
-			if leases := must(direct.Leases(t.Context())); (len(leases) > 0) != c.remains {
+			if leases := must.Get(direct.Leases(t.Context())); (len(leases) > 0) != c.remains {
 				t.Errorf("%s: leases after the outage: %x; want remains = %v", name, leases, c.remains)
 			}
 		})
@@ -71,7 +72,7 @@ func TestGrantWithoutAReplyLeavesNoLease(t *testing.T) {
 				t.Errorf("got %v and %v; want transient errors", grantErr, sessionErr)
 			}
 			time.Sleep(15 * time.Second)
-			if leases := must(c.Leases(t.Context())); len(leases) > 0 {
+			if leases := must.Get(c.Leases(t.Context())); len(leases) > 0 {
 				t.Errorf("grants that commit after %v left %x", delay, leases)
 			}
 		})
@@ -87,7 +88,7 @@ func TestNewSessionWaitsThroughAnOutageLongerThanItsTTL(t *testing.T) {
 			t.Errorf("without a deadline: got %v; want ErrUnavailable after Config.Timeout", err)
 		}
 		time.AfterFunc(40*time.Second, func() { l.cut.Store(false) })
-		s := must(sdk.NewBubbleSession(timeout(t, time.Minute), c, sdk.WithTTL(2*time.Second)))
+		s := must.Get(sdk.NewBubbleSession(timeout(t, time.Minute), c, sdk.WithTTL(2*time.Second)))
 		time.Sleep(5 * time.Second)
 		if err := errors.Join(s.Err(), s.Close(t.Context())); err != nil {
 			t.Error(err)
@@ -114,7 +115,8 @@ func TestWriteThatAProxySentStaysUnknown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		lossy := intercepted(t, membertest.Open(t), func(_ any, execute func()) error { execute(); return errReset })
 		_, err := proxied(t, lossy.Relay(), nil).Txn(t.Context(), sdk.Txn{Then: []sdk.Op{sdk.OpPut("k", nil)}})
-		if kv, _ := must(lossy.Get(t.Context(), "k")).First(); !errors.Is(err, sdk.ErrUnknownOutcome) || kv.Version != 1 {
+		if kv, _ := must.Get(lossy.Get(t.Context(), "k")).First(); !errors.Is(err, sdk.ErrUnknownOutcome) ||
+			kv.Version != 1 {
 			t.Errorf("got %v and %d writes; want ErrUnknownOutcome and 1", err, kv.Version)
 		}
 	})
@@ -147,7 +149,7 @@ func TestWatchLeavesAFrozenMemberQuickly(t *testing.T) {
 				}
 				used.frozen.Store(true)
 				frozen = time.Now()
-				must(m.Client(t).Put(t.Context(), "k", nil))
+				must.Get(m.Client(t).Put(t.Context(), "k", nil))
 			}
 			if took := time.Since(frozen); took > 3500*time.Millisecond {
 				t.Errorf("relayed = %v: the event arrived after %v; want 3.5s at most", relayed, took)
@@ -178,7 +180,7 @@ func TestWatchLeavesAMemberThatFreezesDuringAHealthCheck(t *testing.T) {
 				time.Sleep(10 * time.Millisecond)
 			}
 			frozen = time.Now()
-			must(m.Client(t).Put(t.Context(), "k", nil))
+			must.Get(m.Client(t).Put(t.Context(), "k", nil))
 		}
 		if took := time.Since(frozen); took > 3500*time.Millisecond {
 			t.Errorf("the event arrived after %v; want 3.5s at most", took)
@@ -190,8 +192,8 @@ func TestRenewalAtAFrozenMemberIsTransient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &link{member: membertest.Open(t)}
 		c := connect(t, l.dial, "m:1")
-		lease := must(c.Grant(t.Context(), time.Minute))
-		must(c.KeepAliveOnce(t.Context(), lease.ID))
+		lease := must.Get(c.Grant(t.Context(), time.Minute))
+		must.Get(c.KeepAliveOnce(t.Context(), lease.ID))
 		l.frozen.Store(true)
 		if _, err := c.KeepAliveOnce(t.Context(), lease.ID); !sdk.IsTransient(err) {
 			t.Errorf("got %v; want a transient error", err)
@@ -204,7 +206,9 @@ func TestDenialsNameTheUserAndTheKeys(t *testing.T) {
 		m, ctx := membertest.Open(t), t.Context()
 		membertest.Grant(t, m.EnableAuth(t, "ann"), "ann", authpb.Permission_READ, "app/")
 		ann := m.Login(t, "ann")
-		wrong := must(sdk.Open(ctx, sdk.Config{Endpoints: []string{"m:1"}, Dial: m.Dial, Username: "ann", Password: "mistyped"}))
+		wrong := must.Get(sdk.Open(ctx, sdk.Config{
+			Endpoints: []string{"m:1"}, Dial: m.Dial, Username: "ann", Password: "mistyped",
+		}))
 		defer wrong.Close()
 		check := func(want string) func(any, error) {
 			return func(_ any, err error) {

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -28,7 +29,7 @@ func (c *streamCounter) NewStream(ctx context.Context, d *grpc.StreamDesc, metho
 func manySessions(t *testing.T, c *sdk.Client) []*sdk.Session {
 	sessions := make([]*sdk.Session, 300)
 	for i := range sessions {
-		sessions[i] = must(sdk.NewBubbleSession(t.Context(), c))
+		sessions[i] = must.Get(sdk.NewBubbleSession(t.Context(), c))
 		t.Cleanup(sessions[i].Orphan)
 	}
 	return sessions
@@ -69,7 +70,7 @@ func TestEndOfASessionLeavesItsBatchAlone(t *testing.T) {
 			s.Orphan()
 		}
 		time.Sleep(time.Minute)
-		if leases := must(c.Leases(t.Context())); rest[0].Err() != nil || len(leases) != 1 {
+		if leases := must.Get(c.Leases(t.Context())); rest[0].Err() != nil || len(leases) != 1 {
 			t.Errorf("the remaining session: %v, with %d leases; want it alive and alone", rest[0].Err(), len(leases))
 		}
 	})

@@ -18,6 +18,7 @@ import (
 
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -29,7 +30,7 @@ func add(values map[string][]byte, key string, n int) {
 func increment(values map[string][]byte) error { add(values, "n", 1); return nil }
 
 func valueOf(t *testing.T, c *sdk.Client, key string) string {
-	kv, _ := must(c.Get(t.Context(), key)).First()
+	kv, _ := must.Get(c.Get(t.Context(), key)).First()
 	return string(kv.Value)
 }
 
@@ -54,7 +55,7 @@ func TestUpdateAppliesEachTransferOnceDespiteLostMessages(t *testing.T) {
 			m := membertest.Open(t)
 			direct := m.Client(t)
 			for _, key := range accounts {
-				must(direct.Put(t.Context(), key, []byte("0")))
+				must.Get(direct.Put(t.Context(), key, []byte("0")))
 			}
 			var mu sync.Mutex
 			faults, lostCommits, want := rand.New(rand.NewPCG(seed, 0)), 0, map[string]int{}
@@ -106,7 +107,7 @@ func TestUpdateAppliesEachTransferOnceDespiteLostMessages(t *testing.T) {
 					t.Errorf("seed %d: %s = %s; want %d", seed, key, got, want[key])
 				}
 			}
-			if n := must(direct.Get(t.Context(), "", sdk.WithPrefix())).Count; n != 3 || lostCommits < 10 {
+			if n := must.Get(direct.Get(t.Context(), "", sdk.WithPrefix())).Count; n != 3 || lostCommits < 10 {
 				t.Errorf("seed %d: %d keys after %d lost commits; want 3 after at least 10", seed, n, lostCommits)
 			}
 		})
@@ -121,9 +122,9 @@ func TestUpdateResolvesALostCommit(t *testing.T) {
 		execute func()
 	}
 	put := func(s scene, key, value string) int64 {
-		return must(s.direct.Put(s.Context(), key, []byte(value))).Header.Revision
+		return must.Get(s.direct.Put(s.Context(), key, []byte(value))).Header.Revision
 	}
-	compact := func(s scene) { must(0, s.direct.Compact(s.Context(), put(s, "unrelated", ""))) }
+	compact := func(s scene) { must.Get(0, s.direct.Compact(s.Context(), put(s, "unrelated", ""))) }
 	remove := func(values map[string][]byte) error { delete(values, "n"); return nil }
 	move := func(values map[string][]byte) error {
 		values["new"] = append(values["new"], values["n"]...)
@@ -139,9 +140,14 @@ func TestUpdateResolvesALostCommit(t *testing.T) {
 		"reply lost":            {increment, func(s scene) { s.execute() }, "2/", false},
 		"delayed":               {increment, func(s scene) { time.AfterFunc(time.Second, s.execute) }, "2/", false},
 		"applied, then changed": {increment, func(s scene) { s.execute(); put(s, "n", "7") }, "7/", false},
-		"applied, then deleted": {increment, func(s scene) { s.execute(); must(s.direct.Delete(s.Context(), "n")) }, "/", false},
-		"overtaken":             {increment, func(s scene) { put(s, "n", "7") }, "8/", false},
-		"identical update":      {increment, func(s scene) { must(sdk.Update(s.Context(), s.direct, []string{"n"}, increment)) }, "3/", false},
+		"applied, then deleted": {increment, func(s scene) {
+			s.execute()
+			must.Get(s.direct.Delete(s.Context(), "n"))
+		}, "/", false},
+		"overtaken": {increment, func(s scene) { put(s, "n", "7") }, "8/", false},
+		"identical update": {increment, func(s scene) {
+			must.Get(sdk.Update(s.Context(), s.direct, []string{"n"}, increment))
+		}, "3/", false},
 		"identical put":         {increment, func(s scene) { put(s, "n", "2") }, "2/", true},
 		"identical, then other": {increment, func(s scene) { put(s, "n", "2"); put(s, "n", "7") }, "7/", true},
 		"compacted":             {increment, func(s scene) { s.execute(); compact(s) }, "2/", false},
@@ -151,10 +157,13 @@ func TestUpdateResolvesALostCommit(t *testing.T) {
 			s.execute()
 			s.m.Replace(s.T, backup, restore.Options{})
 		}, "1/", true},
-		"move applied":        {move, func(s scene) { s.execute(); put(s, "n", "7") }, "7/1", false},
-		"delete lost":         {remove, func(scene) {}, "/", false},
-		"deleted by another":  {remove, func(s scene) { must(s.direct.Delete(s.Context(), "n")) }, "/", true},
-		"created and deleted": {func(v map[string][]byte) error { add(v, "new", 1); return nil }, func(s scene) { s.execute(); must(s.direct.Delete(s.Context(), "new")) }, "1/", true},
+		"move applied":       {move, func(s scene) { s.execute(); put(s, "n", "7") }, "7/1", false},
+		"delete lost":        {remove, func(scene) {}, "/", false},
+		"deleted by another": {remove, func(s scene) { must.Get(s.direct.Delete(s.Context(), "n")) }, "/", true},
+		"created and deleted": {func(v map[string][]byte) error {
+			add(v, "new", 1)
+			return nil
+		}, func(s scene) { s.execute(); must.Get(s.direct.Delete(s.Context(), "new")) }, "1/", true},
 		"guard holds again": {
 			func(v map[string][]byte) error {
 				if v["new"] != nil {
@@ -164,7 +173,7 @@ func TestUpdateResolvesALostCommit(t *testing.T) {
 			},
 			func(s scene) {
 				put(s, "new", "x")
-				time.AfterFunc(time.Second, func() { must(s.direct.Delete(s.Context(), "new")); s.execute() })
+				time.AfterFunc(time.Second, func() { must.Get(s.direct.Delete(s.Context(), "new")); s.execute() })
 			}, "1/", false,
 		},
 	} {
@@ -215,11 +224,11 @@ func TestUpdateKeepsLeasesAndNeedsOnlyItsKeys(t *testing.T) {
 		root := m.EnableAuth(t, "ann")
 		membertest.Grant(t, root, "ann", authpb.Permission_READWRITE, "n")
 		membertest.Grant(t, root, "ann", authpb.Permission_READ, "limit")
-		lease := must(root.Grant(ctx, time.Hour)).ID
-		must(root.Put(ctx, "n", []byte("1"), sdk.WithLease(lease)))
-		must(root.Put(ctx, "limit", []byte("9")))
+		lease := must.Get(root.Grant(ctx, time.Hour)).ID
+		must.Get(root.Put(ctx, "n", []byte("1"), sdk.WithLease(lease)))
+		must.Get(root.Put(ctx, "limit", []byte("9")))
 		ann, keys := m.Login(t, "ann"), []string{"n", "limit", "n"}
-		rev := must(sdk.Update(ctx, ann, keys, func(v map[string][]byte) error { v["n"][0]++; return nil }))
+		rev := must.Get(sdk.Update(ctx, ann, keys, func(v map[string][]byte) error { v["n"][0]++; return nil }))
 		for want, change := range map[error]func(map[string][]byte) error{
 			nil:                     func(map[string][]byte) error { return nil },
 			sdk.ErrNoLeader:         func(v map[string][]byte) error { clear(v); return fmt.Errorf("own: %w", sdk.ErrNoLeader) },
@@ -230,7 +239,7 @@ func TestUpdateKeepsLeasesAndNeedsOnlyItsKeys(t *testing.T) {
 				t.Errorf("got %v; want %v", err, want)
 			}
 		}
-		kv, _ := must(root.Get(ctx, "n")).First()
+		kv, _ := must.Get(root.Get(ctx, "n")).First()
 		if string(kv.Value) != "2" || kv.Lease != lease || kv.ModRevision != rev || !slices.Equal(keys, []string{"n", "limit", "n"}) {
 			t.Errorf("got %+v, keys %q; want 2 at revision %d with lease %d", kv, keys, rev, lease)
 		}
@@ -244,7 +253,7 @@ func TestUpdateDoesNotBlameAHealthyClusterForItsDeadline(t *testing.T) {
 			time.Sleep(time.Second)
 			return nil
 		})
-		must(c.Put(t.Context(), "n", []byte("0")))
+		must.Get(c.Put(t.Context(), "n", []byte("0")))
 		// The first timeout expires during Update's read, and the second during its next request.
 		for _, limit := range []time.Duration{time.Second / 2, 3 * time.Second / 2} {
 			_, err := sdk.Update(timeout(t, limit), c, []string{"n"}, increment)

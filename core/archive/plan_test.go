@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/moment"
 	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 var (
@@ -97,23 +98,16 @@ func describe(p Plan) string {
 
 func TestPlansReadOnlyWhatTheyNeed(t *testing.T) {
 	c := catalog(base(first, 10), base(first, 25), log(first, 1, 10), log(first, 11, 20), log(first, 15, 22), log(first, 21, 30), log(first, 31, 40))
-	must := func(p Plan, err error) Plan {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return p
-	}
 	for _, tc := range []struct {
 		plan Plan
 		want string
 	}{
-		{must(c.Plan(moment.Moment{}, "")), "25 21-30 31-40"},
-		{must(c.Plan(revision(12), "")), "10 11-20 15-22"},
-		{must(c.Plan(revision(25), "")), "10 11-20 15-22 21-30"},
-		{must(c.Plan(moment.Moment{Time: minute(25)}, "")), "25 21-30"},
-		{must(c.PlanRange(revision(12), revision(35), "")), "10 11-20 15-22 21-30 31-40"},
-		{must(c.PlanRange(revision(27), moment.Moment{}, "")), "25 21-30 31-40"},
+		{must.Have(c.Plan(moment.Moment{}, ""))(t), "25 21-30 31-40"},
+		{must.Have(c.Plan(revision(12), ""))(t), "10 11-20 15-22"},
+		{must.Have(c.Plan(revision(25), ""))(t), "10 11-20 15-22 21-30"},
+		{must.Have(c.Plan(moment.Moment{Time: minute(25)}, ""))(t), "25 21-30"},
+		{must.Have(c.PlanRange(revision(12), revision(35), ""))(t), "10 11-20 15-22 21-30 31-40"},
+		{must.Have(c.PlanRange(revision(27), moment.Moment{}, ""))(t), "25 21-30 31-40"},
 		{c.Timelines[0].Chain(0), "10 11-20 15-22 21-30"},
 	} {
 		if got := describe(tc.plan); got != tc.want {

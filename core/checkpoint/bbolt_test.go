@@ -19,16 +19,10 @@ import (
 
 	"github.com/musterhq/muster/core/checkpoint"
 	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 type pair struct{ k, v []byte }
-
-func must(t testing.TB, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
 
 // each returns an iterator over pairs. It reuses and overwrites the buffers that it yields, as the
 // package's contract allows.
@@ -86,10 +80,10 @@ func randomPairs(rng *rand.Rand, n, maxKey, maxValue int) []pair {
 func write(t testing.TB, content map[string][]pair) []byte {
 	t.Helper()
 	plan, err := checkpoint.NewPlan(buckets(content))
-	must(t, err)
+	must.Do(t, err)
 	var file bytes.Buffer
 	w, err := plan.Write(&file)
-	must(t, err)
+	must.Do(t, err)
 	if int64(file.Len()) != plan.Size() || w.Size != plan.Size() {
 		t.Fatalf("wrote %d bytes, reported %d, planned %d", file.Len(), w.Size, plan.Size())
 	}
@@ -104,10 +98,10 @@ func write(t testing.TB, content map[string][]pair) []byte {
 func boltContent(t testing.TB, name string, readOnly bool) map[string][]pair {
 	t.Helper()
 	db, err := bolt.Open(name, 0o600, &bolt.Options{ReadOnly: readOnly, NoSync: true})
-	must(t, err)
-	defer func() { must(t, db.Close()) }()
+	must.Do(t, err)
+	defer func() { must.Do(t, db.Close()) }()
 	content := make(map[string][]pair)
-	must(t, db.View(func(tx *bolt.Tx) error {
+	must.Do(t, db.View(func(tx *bolt.Tx) error {
 		for err := range tx.Check() {
 			t.Errorf("bbolt's check: %v", err)
 		}
@@ -174,16 +168,16 @@ func TestBboltReadsWrittenFiles(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			file := write(t, content)
 			r, err := checkpoint.NewReader(bytes.NewReader(file), int64(len(file)))
-			must(t, err)
+			must.Do(t, err)
 			got, err := readContent(r)
-			must(t, err)
+			must.Do(t, err)
 			requireSame(t, "our reader", got, content)
 
 			path := filepath.Join(t.TempDir(), "db")
 			// The file includes its digest, as etcdutl expects.
-			must(t, os.WriteFile(path, file, 0o600))
+			must.Do(t, os.WriteFile(path, file, 0o600))
 			requireSame(t, "bbolt, as a snapshot", boltContent(t, path, true), content)
-			must(t, os.WriteFile(path, file[:len(file)-32], 0o600))
+			must.Do(t, os.WriteFile(path, file[:len(file)-32], 0o600))
 			requireSame(t, "bbolt, as a database", boltContent(t, path, false), content)
 		})
 	}
@@ -213,12 +207,12 @@ func TestBboltCanModifyWrittenFiles(t *testing.T) {
 	content := map[string][]pair{"key": records(5000, 100), "meta": records(3, 8), "empty": nil}
 	file := write(t, content)
 	path := filepath.Join(t.TempDir(), "db")
-	must(t, os.WriteFile(path, file[:len(file)-32], 0o600))
+	must.Do(t, os.WriteFile(path, file[:len(file)-32], 0o600))
 	db, err := bolt.Open(path, 0o600, &bolt.Options{NoSync: true})
-	must(t, err)
+	must.Do(t, err)
 	rng := rand.New(rand.NewPCG(3, 3))
 	for range 30 {
-		must(t, db.Update(func(tx *bolt.Tx) error {
+		must.Do(t, db.Update(func(tx *bolt.Tx) error {
 			for range 200 {
 				b := tx.Bucket([]byte([]string{"key", "meta", "empty"}[rng.IntN(3)]))
 				k := appendRevisionKey(nil, rng.Int64N(6000), 0, false)
@@ -233,15 +227,15 @@ func TestBboltCanModifyWrittenFiles(t *testing.T) {
 			return nil
 		}))
 	}
-	must(t, db.Close())
+	must.Do(t, db.Close())
 	want := boltContent(t, path, true)
 	r, err := checkpoint.Open(vfs.OS(), path)
-	must(t, err)
+	must.Do(t, err)
 	if r.HasDigest() {
 		t.Error("a database without a digest was mistaken for a snapshot")
 	}
 	got, err := readContent(r)
-	must(t, err, r.Close())
+	must.Do(t, err, r.Close())
 	requireSame(t, "worn file", got, want)
 }
 
@@ -252,10 +246,10 @@ func TestReaderReadsFragmentedBboltFiles(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "db")
 			page := []int{4096, 1024, 16384}[seed%3]
 			db, err := bolt.Open(path, 0o600, &bolt.Options{NoSync: true, PageSize: page, NoFreelistSync: seed%2 == 1})
-			must(t, err)
+			must.Do(t, err)
 			names := []string{"key", "meta", "lease"}
 			for range 40 {
-				must(t, db.Update(func(tx *bolt.Tx) error {
+				must.Do(t, db.Update(func(tx *bolt.Tx) error {
 					for range 150 {
 						b, err := tx.CreateBucketIfNotExists([]byte(names[rng.IntN(len(names))]))
 						if err != nil {
@@ -276,22 +270,22 @@ func TestReaderReadsFragmentedBboltFiles(t *testing.T) {
 					return nil
 				}))
 			}
-			must(t, db.Close())
+			must.Do(t, db.Close())
 			want := boltContent(t, path, true)
 			r, err := checkpoint.Open(vfs.OS(), path)
-			must(t, err)
+			must.Do(t, err)
 			got, err := readContent(r)
-			must(t, err, r.Close())
+			must.Do(t, err, r.Close())
 			requireSame(t, "worn file", got, want)
 
 			// If the newest meta page is destroyed, Reader must fall back to the other one, as
 			// bbolt does.
 			f, err := os.OpenFile(path, os.O_RDWR, 0)
-			must(t, err)
+			must.Do(t, err)
 			_, err = f.WriteAt(make([]byte, 100), 0)
-			must(t, err, f.Close())
+			must.Do(t, err, f.Close())
 			_, err = checkpoint.Open(vfs.OS(), path)
-			must(t, err)
+			must.Do(t, err)
 		})
 	}
 }
@@ -329,10 +323,10 @@ func TestWriterRejectsInvalidPairs(t *testing.T) {
 func TestGetFindsOneValue(t *testing.T) {
 	file := write(t, map[string][]pair{"meta": {{[]byte("a"), []byte("1")}, {[]byte("c"), []byte("3")}}})
 	r, err := checkpoint.NewReader(bytes.NewReader(file), int64(len(file)))
-	must(t, err)
+	must.Do(t, err)
 	for key, want := range map[string]string{"a": "1", "b": "<none>", "c": "3", "d": "<none>"} {
 		v, ok, err := r.Get("meta", key)
-		must(t, err)
+		must.Do(t, err)
 		if got := string(v); ok && got != want || !ok && want != "<none>" {
 			t.Errorf("%s: got %q, %v, want %q", key, got, ok, want)
 		}
@@ -345,12 +339,12 @@ func TestGetFindsOneValue(t *testing.T) {
 func TestEveryFlippedByteIsFoundByTheDigest(t *testing.T) {
 	mem := vfs.NewMem()
 	d, err := checkpoint.OpenDir(checkpoint.Config{FS: mem, Dir: "/c"})
-	must(t, err)
+	must.Do(t, err)
 	_, err = d.Save(context.Background(), 1, 1, buckets(map[string][]pair{"key": records(100, 50)}), nil)
-	must(t, err)
+	must.Do(t, err)
 	name := "/c/0000000000000001-0000000000000001.db"
 	info, err := mem.Stat(name)
-	must(t, err)
+	must.Do(t, err)
 	for off := int64(0); off < info.Size; off += 13 {
 		rot := vfs.NewFault(mem, func(op vfs.Op) error {
 			if op.Kind == vfs.OpRead {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/core/checkpoint"
 	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // synthetic returns a key bucket that is very cheap to iterate.
@@ -31,7 +32,7 @@ func BenchmarkWrite(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				w, err := checkpoint.Write(io.Discard, synthetic(n))
-				must(b, err)
+				must.Do(b, err)
 				b.SetBytes(w.Size)
 			}
 		})
@@ -41,13 +42,13 @@ func BenchmarkWrite(b *testing.B) {
 func BenchmarkSave(b *testing.B) {
 	const n = 1_000_000
 	d, err := checkpoint.OpenDir(checkpoint.Config{FS: vfs.OS(), Dir: filepath.Join(b.TempDir(), "c")})
-	must(b, err)
+	must.Do(b, err)
 	b.ReportAllocs()
 	index := uint64(0)
 	for b.Loop() {
 		index++
 		info, err := d.Save(context.Background(), index, 1, synthetic(n), nil)
-		must(b, err)
+		must.Do(b, err)
 		b.SetBytes(info.Size)
 	}
 }
@@ -56,9 +57,9 @@ func BenchmarkRead(b *testing.B) {
 	const n = 1_000_000
 	dir := filepath.Join(b.TempDir(), "c")
 	d, err := checkpoint.OpenDir(checkpoint.Config{FS: vfs.OS(), Dir: dir})
-	must(b, err)
+	must.Do(b, err)
 	info, err := d.Save(context.Background(), 1, 1, synthetic(n), nil)
-	must(b, err)
+	must.Do(b, err)
 	for _, verify := range []bool{false, true} {
 		b.Run(fmt.Sprintf("records=%d/verify=%v", n, verify), func(b *testing.B) {
 			b.SetBytes(info.Size)
@@ -70,9 +71,9 @@ func BenchmarkRead(b *testing.B) {
 				} else {
 					r, err = d.Open(1)
 				}
-				must(b, err)
+				must.Do(b, err)
 				count := 0
-				must(b, r.Each("key", func(_, _ []byte) error { count++; return nil }), r.Close())
+				must.Do(b, r.Each("key", func(_, _ []byte) error { count++; return nil }), r.Close())
 				if count != n {
 					b.Fatalf("read %d records", count)
 				}

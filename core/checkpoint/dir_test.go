@@ -20,6 +20,7 @@ import (
 
 	"github.com/musterhq/muster/core/checkpoint"
 	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // state returns the test contents of the checkpoint at an index.
@@ -30,14 +31,14 @@ func state(index uint64) map[string][]pair {
 func openDir(t testing.TB, fsys vfs.FS) *checkpoint.Dir {
 	t.Helper()
 	d, err := checkpoint.OpenDir(checkpoint.Config{FS: fsys, Dir: "/data/checkpoints"})
-	must(t, err)
+	must.Do(t, err)
 	return d
 }
 
 func save(t testing.TB, d *checkpoint.Dir, index uint64) {
 	t.Helper()
 	_, err := d.Save(context.Background(), index, 1, buckets(state(index)), nil)
-	must(t, err)
+	must.Do(t, err)
 }
 
 func indexes(d *checkpoint.Dir) (out []uint64) {
@@ -55,11 +56,11 @@ func newest(t testing.TB, d *checkpoint.Dir) uint64 {
 	if errors.Is(err, checkpoint.ErrNone) {
 		return 0
 	}
-	must(t, err)
+	must.Do(t, err)
 	r, err := d.Open(info.Index)
-	must(t, err)
+	must.Do(t, err)
 	got, err := readContent(r)
-	must(t, err, r.Close())
+	must.Do(t, err, r.Close())
 	requireSame(t, fmt.Sprintf("checkpoint %d", info.Index), got, state(info.Index))
 	return info.Index
 }
@@ -82,7 +83,7 @@ func TestDirKeepsTheLastTwo(t *testing.T) {
 		t.Errorf("after a restart: got %d, want %d", got, want)
 	}
 	names, err := mem.ReadDir("/data/checkpoints")
-	must(t, err)
+	must.Do(t, err)
 	if want := []string{"000000000000001e-0000000000000001.db", "0000000000000028-0000000000000001.db"}; !slices.Equal(names, want) {
 		t.Errorf("files: got %q, want %q", names, want)
 	}
@@ -99,9 +100,9 @@ func TestEachSyncOfACheckpointIsTimed(t *testing.T) {
 			t.Errorf("sync %d took %v, want 1s", syncs, d)
 		}
 	}})
-	must(t, err)
+	must.Do(t, err)
 	info, err := d.Save(t.Context(), 1, 1, buckets(map[string][]pair{"key": records(30, 100_000)}), nil)
-	must(t, err)
+	must.Do(t, err)
 	if want := int((info.Size + 1<<20 - 1) >> 20); syncs != want {
 		t.Errorf("%d syncs of a file of %d bytes, want %d", syncs, info.Size, want)
 	}
@@ -114,9 +115,9 @@ func TestDamagedNewestIsLoggedKeptAndSkipped(t *testing.T) {
 	save(t, d, 2)
 	damage := func(index int) {
 		f, err := mem.OpenFile(fmt.Sprintf("/data/checkpoints/%016x-%016x.db", index, 1), os.O_RDWR, 0)
-		must(t, err)
+		must.Do(t, err)
 		_, err = f.WriteAt([]byte{0xff, 0xff}, 5000)
-		must(t, err, f.Sync(), f.Close())
+		must.Do(t, err, f.Sync(), f.Close())
 	}
 	damage(2)
 	d = openDir(t, mem)
@@ -147,8 +148,8 @@ func TestTruncatedCheckpointIsRejected(t *testing.T) {
 		mem := vfs.NewMem()
 		save(t, openDir(t, mem), 1)
 		f, err := mem.OpenFile("/data/checkpoints/0000000000000001-0000000000000001.db", os.O_RDWR, 0)
-		must(t, err)
-		must(t, f.Truncate(size), f.Close())
+		must.Do(t, err)
+		must.Do(t, f.Truncate(size), f.Close())
 		if _, err := openDir(t, mem).Newest(); !errors.Is(err, checkpoint.ErrCorrupt) {
 			t.Errorf("cut to %d bytes: got %v, want ErrCorrupt", size, err)
 		}
@@ -242,7 +243,7 @@ func TestSaveWritesAndSyncsInSmallPieces(t *testing.T) {
 		}
 		return nil
 	})
-	must(t, err)
+	must.Do(t, err)
 	if most > 1<<20 || pieces < 5 {
 		t.Errorf("got %d pieces, up to %d bytes unsynced, want at most 1 MiB", pieces, most)
 	}
@@ -283,7 +284,7 @@ func TestInstallVerifiesBeforeItRenames(t *testing.T) {
 			}
 			d = openDir(t, mem.Crash(nil, vfs.CrashDrop))
 			names, err := mem.ReadDir("/data/checkpoints")
-			must(t, err)
+			must.Do(t, err)
 			if got := newest(t, d); got != want || len(names) != files {
 				t.Errorf("newest: got %d, want %d; files %q", got, want, names)
 			}
@@ -300,10 +301,10 @@ func TestInstallAcceptsRawFile(t *testing.T) {
 	d := openDir(t, vfs.NewMem())
 	save(t, d, 3)
 	r, err := d.Open(3)
-	must(t, err)
+	must.Do(t, err)
 	other := openDir(t, vfs.NewMem())
 	_, err = other.Install(context.Background(), r.Raw(), 3, 1)
-	must(t, err, r.Close())
+	must.Do(t, err, r.Close())
 	if got := newest(t, other); got != 3 {
 		t.Errorf("got %d, want 3", got)
 	}
@@ -318,7 +319,7 @@ func TestOneIndexIsWrittenOnceAtATime(t *testing.T) {
 		save(t, d, 2) // another index can be written concurrently
 		return nil
 	})
-	must(t, err)
+	must.Do(t, err)
 	if got := newest(t, d); got != 2 {
 		t.Errorf("got %d, want 2", got)
 	}
@@ -344,7 +345,7 @@ func TestCrashAtEveryOperationLeavesTheNewestCheckpointWhole(t *testing.T) {
 				t.Fatalf("before %v, %v: %d checkpoints", op.Kind, mode, n)
 			}
 			names, err := after.ReadDir("/data/checkpoints")
-			must(t, err)
+			must.Do(t, err)
 			for _, n := range names {
 				if strings.HasSuffix(n, ".tmp") {
 					t.Fatalf("a temporary file was left behind: %s", n)
@@ -358,7 +359,7 @@ func TestCrashAtEveryOperationLeavesTheNewestCheckpointWhole(t *testing.T) {
 		next = i
 		if i%2 == 0 {
 			_, err := d.Install(context.Background(), bytes.NewReader(write(t, state(i))), i, 1)
-			must(t, err)
+			must.Do(t, err)
 		} else {
 			save(t, d, i)
 		}
@@ -370,7 +371,7 @@ func TestCrashAtEveryOperationLeavesTheNewestCheckpointWhole(t *testing.T) {
 func TestDirWorksOnTheOperatingSystem(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "checkpoints")
 	d, err := checkpoint.OpenDir(checkpoint.Config{FS: vfs.OS(), Dir: dir})
-	must(t, err)
+	must.Do(t, err)
 	for i := uint64(1); i <= 3; i++ {
 		save(t, d, i)
 	}

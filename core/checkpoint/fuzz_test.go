@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/core/checkpoint"
 	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // FuzzReader feeds arbitrary bytes to the reader, skipping the digest check. The reader must
@@ -58,18 +59,18 @@ func FuzzDamagedFile(f *testing.F) {
 	want := map[string][]pair{"key": records(300, 50), "meta": records(3, 8), "big": {{[]byte("k"), make([]byte, 9000)}}}
 	template := vfs.NewMem()
 	d, err := checkpoint.OpenDir(checkpoint.Config{FS: template, Dir: "/c"})
-	must(f, err)
+	must.Do(f, err)
 	_, err = d.Save(f.Context(), 1, 1, buckets(map[string][]pair{"key": records(2, 5)}), nil)
-	must(f, err)
+	must.Do(f, err)
 	newest, err := d.Save(f.Context(), 2, 1, buckets(want), nil)
-	must(f, err)
+	must.Do(f, err)
 	const name = "/c/0000000000000002-0000000000000001.db"
 	whole := make([]byte, newest.Size)
 	file, err := template.OpenFile(name, os.O_RDONLY, 0)
-	must(f, err)
+	must.Do(f, err)
 	_, err = file.ReadAt(whole, 0)
-	must(f, err)
-	must(f, file.Close())
+	must.Do(f, err)
+	must.Do(f, file.Close())
 
 	f.Add([]byte{}, uint32(0), int16(0))
 	f.Add([]byte{}, uint32(0), int16(-32)) // a file with its digest cut off
@@ -83,14 +84,14 @@ func FuzzDamagedFile(f *testing.F) {
 		same := bytes.Equal(bad, whole)
 		disk := template.Crash(nil, vfs.CrashDrop)
 		file, err := disk.OpenFile(name, os.O_RDWR|os.O_TRUNC, 0)
-		must(t, err)
+		must.Do(t, err)
 		_, err = file.Write(bad)
-		must(t, err)
-		must(t, file.Close())
+		must.Do(t, err)
+		must.Do(t, file.Close())
 		d, err := checkpoint.OpenDir(checkpoint.Config{FS: disk, Dir: "/c"})
-		must(t, err)
+		must.Do(t, err)
 		info, err := d.Newest()
-		must(t, err)
+		must.Do(t, err)
 		if (info.Index == 2) != same {
 			t.Fatalf("damaged file of %d bytes (originally %d): the checkpoint at %d was chosen as the newest intact one", len(bad), len(whole), info.Index)
 		}
@@ -99,7 +100,7 @@ func FuzzDamagedFile(f *testing.F) {
 			t.Fatalf("received %d bytes, %d were sent: %v", len(bad), len(whole), err)
 		}
 		names, err := disk.ReadDir("/c")
-		must(t, err)
+		must.Do(t, err)
 		if i := slices.IndexFunc(names, func(n string) bool { return n[len(n)-3:] != ".db" }); i >= 0 {
 			t.Fatalf("left %s behind", names[i])
 		}
@@ -107,10 +108,10 @@ func FuzzDamagedFile(f *testing.F) {
 			return
 		}
 		r, err := d.Open(3)
-		must(t, err)
+		must.Do(t, err)
 		got, err := readContent(r)
-		must(t, err)
-		must(t, r.Close())
+		must.Do(t, err)
+		must.Do(t, r.Close())
 		for bucket, pairs := range want {
 			if !slices.EqualFunc(got[bucket], pairs, func(a, b pair) bool { return bytes.Equal(a.k, b.k) && bytes.Equal(a.v, b.v) }) {
 				t.Fatalf("bucket %q is not as written", bucket)

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // joinGroup puts a host into a new group that has its name.
@@ -68,7 +69,7 @@ func TestLocalProgramsNeedARoleAndNeverGetTheAgentsRights(t *testing.T) {
 		t.Errorf("local programs do not read exactly what their role grants: %v", err)
 	}
 	r.user = auth.Root
-	mustAll(t, r.enrollment(auth.Change{Revoke: agent}))
+	must.Do(t, r.enrollment(auth.Change{Revoke: agent}))
 	if err := r.request(local, put("app/k", 0)); !errors.Is(err, auth.ErrPermissionDenied) {
 		t.Errorf("a write after the host was revoked: %v", err)
 	}
@@ -78,7 +79,7 @@ func TestAnEphemeralNameIsFreeOnlyWithoutALease(t *testing.T) {
 	r := newEnrolledRig(t)
 	token := newToken("ee", 9)
 	token.CreateToken.Grant.Ephemeral = time.Minute
-	mustAll(t, r.enrollment(token), r.enrollment(redeem("ee", "e")))
+	must.Do(t, r.enrollment(token), r.enrollment(redeem("ee", "e")))
 	const user = "agent:e"
 	first, second := r.hostLease("e", 1, false), r.hostLease("e", 2, false)
 	free := func() error {

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func (r *rig) enrollment(c auth.Change) error { return r.apply(machine.Enrollment, c.Encode()).Err }
@@ -47,7 +48,7 @@ func TestCheckpointKeepsEnrollment(t *testing.T) {
 		t.Error("a cluster without enrollment writes enrollment keys, which earlier releases reject")
 	}
 	r := newEnrolledRig(t)
-	mustAll(t, r.enrollment(auth.Change{Revoke: "agent:b"}))
+	must.Do(t, r.enrollment(auth.Change{Revoke: "agent:b"}))
 	saved := dump(t, r.m.Publish())
 	if n := len(saved["authUsers"]); n != len(r.m.Publish().Auth.Users()) {
 		t.Errorf("etcd would find %d users in the checkpoint", n)
@@ -126,7 +127,9 @@ func TestAlarmsDoNotBlockEnrollment(t *testing.T) {
 			t.Fatalf("%v does not block a put", alarm)
 		}
 		report := auth.Change{Report: &auth.Report{User: "agent:a", Key: redeem("aa", "a").Redeem.Key, Stored: enroll.Stored{Generation: 1}}}
-		mustAll(t, r.enrollment(report), r.enrollment(auth.Change{Revoke: "agent:a"}), r.enrollment(redeem("bb", "new")))
+		must.Do(
+			t, r.enrollment(report), r.enrollment(auth.Change{Revoke: "agent:a"}), r.enrollment(redeem("bb", "new")),
+		)
 	}
 }
 
@@ -138,7 +141,7 @@ func TestWritesInFlightSurviveEnrollmentButNotRevocation(t *testing.T) {
 		defer func() { r.user = auth.Root }()
 		return r.do(machine.LeaseGrant, &pb.LeaseGrantRequest{ID: id, TTL: 60}, new(pb.LeaseGrantResponse))
 	}
-	mustAll(t, r.enrollment(redeem("bb", "new")), r.enrollment(auth.Change{Revoke: "agent:a"}), grant("operator", 1))
+	must.Do(t, r.enrollment(redeem("bb", "new")), r.enrollment(auth.Change{Revoke: "agent:a"}), grant("operator", 1))
 	if err := grant("agent:a", 2); !errors.Is(err, auth.ErrPermissionDenied) {
 		t.Errorf("a write of the revoked agent: %v", err)
 	}

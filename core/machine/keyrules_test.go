@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // releasedLevel is the feature level of the last release.
@@ -61,10 +62,10 @@ func TestKeyRulesAreFrozen(t *testing.T) {
 			t.Parallel()
 			got, path := describeKeyRules(t, level), fmt.Sprintf("testdata/keyrules/level%d.txt", level)
 			if *update && level > releasedLevel {
-				mustAll(t, os.WriteFile(path, []byte(got), 0o644))
+				must.Do(t, os.WriteFile(path, []byte(got), 0o644))
 			}
 			want, err := os.ReadFile(path)
-			mustAll(t, err)
+			must.Do(t, err)
 			if got == string(want) {
 				return
 			}
@@ -129,7 +130,7 @@ func describeKeyRules(t *testing.T, level machine.Level) string {
 		}
 		fmt.Fprintln(w, columns[0][row])
 	}
-	mustAll(t, w.Flush())
+	must.Do(t, w.Flush())
 	for _, id := range []int64{7, 0x6d757374_00000007, 0x6d757375_00000007} {
 		r := newRuleRig(t, level)
 		r.mustApply(machine.SetSettings, machine.Settings{Quota: 1}.Encode())
@@ -143,7 +144,9 @@ func newRuleRig(t *testing.T, level machine.Level) *rig {
 	if level > machine.FirstLevel {
 		r.mustApply(machine.RaiseLevel, machine.EncodeRaiseLevel(level))
 	}
-	mustAll(t, r.request("", &pb.LeaseGrantRequest{ID: 1, TTL: 60}), r.request("", &pb.LeaseGrantRequest{ID: 2, TTL: 60}),
+	must.Do(t, r.request("", &pb.LeaseGrantRequest{ID: 1, TTL: 60}), r.request(
+		"", &pb.LeaseGrantRequest{ID: 2, TTL: 60},
+	),
 		r.put(ruleInstance, string(recordOn("h1")), 0))
 	return r
 }
@@ -164,7 +167,7 @@ func admissions(t *testing.T, level machine.Level, name string, existing func(ke
 			}
 		}
 		if prefixQuota {
-			mustAll(t, r.setQuota("/", 0, 0))
+			must.Do(t, r.setQuota("/", 0, 0))
 		} else {
 			r.mustApply(machine.SetSettings, machine.Settings{Quota: 1}.Encode())
 		}
@@ -213,9 +216,9 @@ func permissions(t *testing.T, level machine.Level, name string) []string {
 		if name == "host" {
 			id.Roles = nil
 		}
-		mustAll(t, r.enrollment(auth.Change{Add: &id}))
+		must.Do(t, r.enrollment(auth.Change{Add: &id}))
 		user, lease = id.User(), r.hostLease("h1", 1, false)
-		mustAll(t, r.request(user, &pb.LeaseGrantRequest{ID: lease, TTL: 60}))
+		must.Do(t, r.request(user, &pb.LeaseGrantRequest{ID: lease, TTL: 60}))
 	}
 	letter := func(allowed string, err error) string {
 		switch {
@@ -232,7 +235,7 @@ func permissions(t *testing.T, level machine.Level, name string) []string {
 			put.Value = recordOn("h1")
 		}
 		permit, err := r.m.Publish().Permit(user, r.rev)
-		mustAll(t, err)
+		must.Do(t, err)
 		column = append(column, letter("r", permit.Read(put.Key, nil))+letter("p", r.request(user, put))+
 			letter("d", r.request(user, &pb.DeleteRangeRequest{Key: put.Key})))
 	}

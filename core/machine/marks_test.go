@@ -12,17 +12,18 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // newMarksRig returns a machine with leases 1 and 2 and two users. The user "app" may write a/, and
 // the user "system" may write _muster/ and b/.
 func newMarksRig(t *testing.T) *rig {
 	r := newRig(t, machine.Config{})
-	mustAll(t, r.apply(machine.RaiseLevel, machine.EncodeRaiseLevel(3)).Err)
+	must.Do(t, r.apply(machine.RaiseLevel, machine.EncodeRaiseLevel(3)).Err)
 	for _, id := range []int64{1, 2} {
-		mustAll(t, r.do(machine.LeaseGrant, &pb.LeaseGrantRequest{ID: id, TTL: 60}, &pb.LeaseGrantResponse{}))
+		must.Do(t, r.do(machine.LeaseGrant, &pb.LeaseGrantRequest{ID: id, TTL: 60}, &pb.LeaseGrantResponse{}))
 	}
-	change := func(req *pb.InternalRaftRequest) { mustAll(t, r.apply(machine.AuthChange, marshal(t, req)).Err) }
+	change := func(req *pb.InternalRaftRequest) { must.Do(t, r.apply(machine.AuthChange, marshal(t, req)).Err) }
 	for name, dirs := range map[string][]string{auth.Root: nil, "app": {"a"}, "system": {"_muster", "b"}} {
 		change(&pb.InternalRaftRequest{AuthUserAdd: &pb.AuthUserAddRequest{Name: name}})
 		change(&pb.InternalRaftRequest{AuthRoleAdd: &pb.AuthRoleAddRequest{Name: name}})
@@ -83,7 +84,7 @@ func TestMarkDeletePermissions(t *testing.T) {
 		{auth.Root, "_muster/", "_muster0", 2},
 	} {
 		r := newMarksRig(t)
-		mustAll(t, r.put(a, "", 1), r.put(b, "", 2))
+		must.Do(t, r.put(a, "", 1), r.put(b, "", 2))
 		r.user = tt.user
 		var resp pb.DeleteRangeResponse
 		err := r.do(machine.DeleteRange, &pb.DeleteRangeRequest{Key: []byte(tt.key), RangeEnd: []byte(tt.end)}, &resp)
@@ -95,7 +96,7 @@ func TestMarkDeletePermissions(t *testing.T) {
 
 func TestMarksAreLimitedByQuotaMargin(t *testing.T) {
 	r := newMarksRig(t)
-	mustAll(t, r.setQuota("a/", 0, 0))
+	must.Do(t, r.setQuota("a/", 0, 0))
 	r.user = "app"
 	var err error
 	marks := 0
@@ -105,7 +106,7 @@ func TestMarksAreLimitedByQuotaMargin(t *testing.T) {
 	if v := r.m.Publish(); !errors.Is(err, machine.ErrQuotaExceeded) || marks < 2 || v.Quotas[0].Used.Bytes > keyspace.MinMarginBytes {
 		t.Errorf("marker key %d: got %v, with the quotas %v", marks, err, v.Quotas)
 	}
-	mustAll(t, r.do(machine.LeaseRevoke, &pb.LeaseRevokeRequest{ID: 1}, &pb.LeaseRevokeResponse{}))
+	must.Do(t, r.do(machine.LeaseRevoke, &pb.LeaseRevokeRequest{ID: 1}, &pb.LeaseRevokeResponse{}))
 	if used := r.m.Publish().Quotas[0].Used; used != (machine.Amount{}) {
 		t.Errorf("usage is %v after the marker keys were deleted", used)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/spec"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func quotaBody(prefix string, bytes, keys int64) []byte {
@@ -21,13 +22,6 @@ func quotaBody(prefix string, bytes, keys int64) []byte {
 
 func (r *rig) setQuota(prefix string, bytes, keys int64) error {
 	return r.apply(machine.SetQuota, quotaBody(prefix, bytes, keys)).Err
-}
-
-func mustAll(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
 }
 
 // quotaTestKeys holds sorted sets of keys. Each seed uses one in place of the generator's keys "a"
@@ -109,7 +103,7 @@ func TestPrefixQuotasFollowTheSpecAcrossCheckpoints(t *testing.T) {
 			}
 			if step%50 == 49 {
 				m, err := machine.Restore(machine.Config{}, dump(t, v))
-				mustAll(t, err)
+				must.Do(t, err)
 				if got := m.Publish(); got.Hash != v.Hash || !slices.Equal(got.Quotas, v.Quotas) {
 					t.Fatalf("seed %d: restored %v with hash %x, want %v with %x", seed, got.Quotas, got.Hash, v.Quotas, v.Hash)
 				}
@@ -121,7 +115,7 @@ func TestPrefixQuotasFollowTheSpecAcrossCheckpoints(t *testing.T) {
 
 func TestPrefixQuotaErrorNamesPrefixAndRaisesNoAlarm(t *testing.T) {
 	r := newRig(t, machine.Config{Settings: machine.Settings{Quota: 4096}})
-	mustAll(t, r.put("/a/1", "123456", 0), r.setQuota("/a/", 20, machine.Unlimited))
+	must.Do(t, r.put("/a/1", "123456", 0), r.setQuota("/a/", 20, machine.Unlimited))
 	err := r.put("/a/2", strings.Repeat("x", 8192), 0) // exceeds the cluster's quota too
 	if !errors.Is(err, machine.ErrQuotaExceeded) || !strings.Contains(err.Error(), `"/a/" uses 10 of 20 bytes`) {
 		t.Errorf("got %v", err)
@@ -129,12 +123,14 @@ func TestPrefixQuotaErrorNamesPrefixAndRaisesNoAlarm(t *testing.T) {
 	if alarms := r.m.Publish().Alarms; len(alarms) > 0 {
 		t.Errorf("alarms: %v", alarms)
 	}
-	mustAll(t, r.put("/a/2", "123456", 0), r.put("/b", "outside", 0), r.setQuota("/a/", 0, machine.Unchanged), r.put("/a/2", "12345", 0))
+	must.Do(t, r.put("/a/2", "123456", 0), r.put("/b", "outside", 0), r.setQuota("/a/", 0, machine.Unchanged), r.put(
+		"/a/2", "12345", 0,
+	))
 }
 
 func TestInvalidPrefixQuotasAreRefused(t *testing.T) {
 	r := newRig(t, machine.Config{})
-	mustAll(t, r.setQuota("/a/b/", 1, 1))
+	must.Do(t, r.setQuota("/a/b/", 1, 1))
 	for _, tt := range []struct {
 		prefix string
 		limit  int64
@@ -152,19 +148,21 @@ func TestInvalidPrefixQuotasAreRefused(t *testing.T) {
 		}
 	}
 	for i := range 999 {
-		mustAll(t, r.setQuota(fmt.Sprintf("/n/%d/", i), 1, 1))
+		must.Do(t, r.setQuota(fmt.Sprintf("/n/%d/", i), 1, 1))
 	}
 	if err := r.setQuota("/c/", 1, 1); !errors.Is(err, machine.ErrQuotaInvalid) {
 		t.Errorf("quota 1001: %v", err)
 	}
-	mustAll(t, r.setQuota("/a/b/", 2, 2))
+	must.Do(t, r.setQuota("/a/b/", 2, 2))
 }
 
 func TestFullPrefixAdmitsHealthAndDrainsWithinMargin(t *testing.T) {
 	r := newRig(t, machine.Config{})
-	mustAll(t, r.put(instanceKey, "{}", 0), r.put("/muster/v1/svc/large", strings.Repeat("x", 1000), 0), r.setQuota("/muster/v1/", 0, 0))
+	must.Do(t, r.put(instanceKey, "{}", 0), r.put(
+		"/muster/v1/svc/large", strings.Repeat("x", 1000), 0,
+	), r.setQuota("/muster/v1/", 0, 0))
 	start := r.m.Publish().Quotas[0].Used
-	mustAll(t, r.put(healthKey, "failing", 0), r.put(instanceKey, `{"state":"draining"}`, 0))
+	must.Do(t, r.put(healthKey, "failing", 0), r.put(instanceKey, `{"state":"draining"}`, 0))
 	for key, size := range map[string]int{instanceKey + "2": 2, healthKey + "2": 2, overrideKey + "2": 2, instanceKey: 2000} {
 		if err := r.put(key, strings.Repeat("x", size), 0); !errors.Is(err, machine.ErrQuotaExceeded) {
 			t.Errorf("%d bytes in %s: %v", size, key, err)
@@ -176,7 +174,7 @@ func TestFullPrefixAdmitsHealthAndDrainsWithinMargin(t *testing.T) {
 		}
 	}
 	// Part of the margin is reserved for operators' overrides.
-	mustAll(t, r.put(overrideKey, strings.Repeat("x", 60<<10), 0))
+	must.Do(t, r.put(overrideKey, strings.Repeat("x", 60<<10), 0))
 	for i := 0; r.put(fmt.Sprint("/muster/v1/ovr-node/", i), "", 0) == nil; i++ {
 		if i > keyspace.MinMarginKeys {
 			t.Fatal("overrides are never rejected although the reserve is limited")
@@ -189,10 +187,10 @@ func TestFullPrefixAdmitsHealthAndDrainsWithinMargin(t *testing.T) {
 
 func TestARestoredClusterKeepsItsPrefixQuotas(t *testing.T) {
 	r := newRig(t, machine.Config{})
-	mustAll(t, r.put("/a/1", "v", 0), r.setQuota("/a/", 100, 1))
+	must.Do(t, r.put("/a/1", "v", 0), r.setQuota("/a/", 100, 1))
 	v := r.m.Publish()
 	m, err := machine.RestoreAsNewCluster(machine.Config{}, dump(t, v), 1000, true, initialMembers()...)
-	mustAll(t, err)
+	must.Do(t, err)
 	if got := m.Publish().Quotas; !slices.Equal(got, v.Quotas) {
 		t.Errorf("got %v, want %v", got, v.Quotas)
 	}

@@ -106,14 +106,8 @@ func TestTheReserveAdmitsOnlyHealthDrainsAndOverrides(t *testing.T) {
 func TestOnlyTheSweepCreatesRecordsFromTheReserve(t *testing.T) {
 	const host = "/muster/hosts/h1"
 	r := newRig(t, machine.Config{})
-	must := func(kind machine.Kind, body []byte) {
-		t.Helper()
-		if err := r.apply(kind, body).Err; err != nil {
-			t.Fatal(err)
-		}
-	}
-	must(machine.RaiseLevel, machine.EncodeRaiseLevel(3))
-	must(machine.SetSettings, machine.Settings{Quota: 1}.Encode())
+	r.mustApply(machine.RaiseLevel, machine.EncodeRaiseLevel(3))
+	r.mustApply(machine.SetSettings, machine.Settings{Quota: 1}.Encode())
 	for _, req := range []*pb.InternalRaftRequest{
 		{AuthUserAdd: &pb.AuthUserAddRequest{Name: "root"}},
 		{AuthUserGrantRole: &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}},
@@ -123,7 +117,7 @@ func TestOnlyTheSweepCreatesRecordsFromTheReserve(t *testing.T) {
 		{AuthUserGrantRole: &pb.AuthUserGrantRoleRequest{User: "agent", Role: "agent"}},
 		{AuthEnable: &pb.AuthEnableRequest{}},
 	} {
-		must(machine.AuthChange, marshal(t, req))
+		r.mustApply(machine.AuthChange, marshal(t, req))
 	}
 	r.rev = r.m.Publish().Auth.Revision
 	sweep := func(size int, keys ...string) []byte {

@@ -10,11 +10,12 @@ import (
 
 	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func TestAppendAndSyncDoNotAllocate(t *testing.T) {
 	l, err := wal.Create(config(vfs.NewMem(), 64<<20), md, wal.Position{})
-	must(t, err)
+	must.Do(t, err)
 	e := entry(0, 1, strings.Repeat("x", 100))
 	hs := hardState(1, 1, 0)
 	ents := []*raftpb.Entry{e}
@@ -32,7 +33,7 @@ func TestAppendAndSyncDoNotAllocate(t *testing.T) {
 	if got := testing.AllocsPerRun(2000, next); got >= 2 {
 		t.Errorf("got %v allocations per batch, want fewer than 2", got)
 	}
-	must(t, l.Close())
+	must.Do(t, l.Close())
 }
 
 func BenchmarkAppendSync(b *testing.B) {
@@ -41,7 +42,7 @@ func BenchmarkAppendSync(b *testing.B) {
 			b.Run(fmt.Sprintf("entries=%d/nosync=%v", n, nosync), func(b *testing.B) {
 				cfg := wal.Config{FS: vfs.OS(), Dir: filepath.Join(b.TempDir(), "wal"), NoSync: nosync}
 				l, err := wal.Create(cfg, md, wal.Position{})
-				must(b, err)
+				must.Do(b, err)
 				ents := make([]*raftpb.Entry, n)
 				for i := range ents {
 					ents[i] = entry(uint64(i+1), 1, strings.Repeat("x", 200))
@@ -60,10 +61,10 @@ func BenchmarkAppendSync(b *testing.B) {
 						*e.Index += uint64(n)
 					}
 					if l.Size() > 512<<20 {
-						must(b, l.ReleaseBefore(*ents[0].Index))
+						must.Do(b, l.ReleaseBefore(*ents[0].Index))
 					}
 				}
-				must(b, l.Close())
+				must.Do(b, l.Close())
 			})
 		}
 	}
@@ -72,20 +73,20 @@ func BenchmarkAppendSync(b *testing.B) {
 func BenchmarkOpen(b *testing.B) {
 	cfg := wal.Config{FS: vfs.OS(), Dir: filepath.Join(b.TempDir(), "wal")}
 	l, err := wal.Create(cfg, md, wal.Position{})
-	must(b, err)
+	must.Do(b, err)
 	const n = 200_000
 	for i := uint64(1); i <= n; i++ {
-		must(b, l.Append(nil, []*raftpb.Entry{entry(i, 1, strings.Repeat("x", 200))}))
+		must.Do(b, l.Append(nil, []*raftpb.Entry{entry(i, 1, strings.Repeat("x", 200))}))
 	}
-	must(b, l.Close())
+	must.Do(b, l.Close())
 	b.SetBytes(200 * n)
 	b.ReportAllocs()
 	for b.Loop() {
 		l, r, err := wal.Open(cfg)
-		must(b, err)
+		must.Do(b, err)
 		if len(r.Entries) != n {
 			b.Fatalf("got %d entries", len(r.Entries))
 		}
-		must(b, l.Close())
+		must.Do(b, l.Close())
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func TestOpenLoadsLittleOfWhatACheckpointCovers(t *testing.T) {
@@ -17,7 +18,7 @@ func TestOpenLoadsLittleOfWhatACheckpointCovers(t *testing.T) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		cfg := config(vfs.NewMem(), 4*mib)
 		l, err := wal.Create(cfg, md, wal.Position{})
-		must(t, err)
+		must.Do(t, err)
 
 		// A second leader overwrites entries, including some that Open has forgotten by then.
 		overwritten := 1 + seed*4
@@ -26,10 +27,10 @@ func TestOpenLoadsLittleOfWhatACheckpointCovers(t *testing.T) {
 			for index := first; index <= last; index++ {
 				terms[index] = uint64(i + 1)
 				e := entry(index, terms[index], strings.Repeat("x", mib))
-				must(t, l.Append(nil, []*raftpb.Entry{e}), l.Sync())
+				must.Do(t, l.Append(nil, []*raftpb.Entry{e}), l.Sync())
 			}
 		}
-		must(t, l.Close())
+		must.Do(t, l.Close())
 
 		var peak int64
 		cfg.Checkpoint = last - random.Uint64N(6)
@@ -57,7 +58,7 @@ func TestOpenLoadsLittleOfWhatACheckpointCovers(t *testing.T) {
 				t.Fatalf("seed %d: entry %d is %+v, %v", seed, index, h, err)
 			}
 		}
-		must(t, l.Close())
+		must.Do(t, l.Close())
 	}
 }
 
@@ -65,12 +66,12 @@ func TestOpenSkipsOnlyCommittedEntriesThatContinueACheckpoint(t *testing.T) {
 	const first, commit, last, size = 5, 20, 24, 10_000
 	cfg := config(vfs.NewMem(), 64<<10)
 	l, err := wal.Create(cfg, md, wal.Position{Index: first, Term: 1})
-	must(t, err)
+	must.Do(t, err)
 	for index := uint64(first + 1); index <= last; index++ {
 		hard := &raftpb.HardState{Term: new(uint64(1)), Commit: new(min(index-1, commit))}
-		must(t, l.Append(hard, []*raftpb.Entry{entry(index, 1, strings.Repeat("x", size))}), l.Sync())
+		must.Do(t, l.Append(hard, []*raftpb.Entry{entry(index, 1, strings.Repeat("x", size))}), l.Sync())
 	}
-	must(t, l.Close())
+	must.Do(t, l.Close())
 
 	for name, c := range map[string]struct {
 		checkpoint uint64
@@ -91,6 +92,6 @@ func TestOpenSkipsOnlyCommittedEntriesThatContinueACheckpoint(t *testing.T) {
 		if rec.Start.Index != c.start || len(rec.Entries) != int(last-c.start) || rec.Skipped/size != c.skipped {
 			t.Errorf("%s: %d entries after %+v, and %d bytes skipped", name, len(rec.Entries), rec.Start, rec.Skipped)
 		}
-		must(t, l.Close())
+		must.Do(t, l.Close())
 	}
 }

@@ -13,27 +13,28 @@ import (
 
 	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // readFile returns the contents of a log file.
 func readFile(t testing.TB, fsys vfs.FS, name string) []byte {
 	t.Helper()
 	f, err := fsys.OpenFile(name, os.O_RDONLY, 0)
-	must(t, err)
+	must.Do(t, err)
 	size, err := f.Size()
-	must(t, err)
+	must.Do(t, err)
 	b := make([]byte, size)
 	_, err = f.ReadAt(b, 0)
-	must(t, err, f.Close())
+	must.Do(t, err, f.Close())
 	return b
 }
 
 func writeFile(t testing.TB, fsys vfs.FS, name string, b []byte) {
 	t.Helper()
 	f, err := fsys.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, vfs.FilePerm)
-	must(t, err)
+	must.Do(t, err)
 	_, err = f.Write(b)
-	must(t, err, f.Sync(), f.Close(), fsys.SyncDir(filepath.Dir(name)))
+	must.Do(t, err, f.Sync(), f.Close(), fsys.SyncDir(filepath.Dir(name)))
 }
 
 // filled returns a disk with a log of 6 synced entries over 2 segments.
@@ -41,15 +42,15 @@ func filled(t testing.TB, closed bool) (*vfs.Mem, []string) {
 	mem := vfs.NewMem()
 	cfg := config(mem, 4096)
 	l, err := wal.Create(cfg, md, wal.Position{})
-	must(t, err)
+	must.Do(t, err)
 	for i := uint64(1); i <= 6; i++ {
-		must(t, l.Append(hardState(1, 1, i-1), []*raftpb.Entry{entry(i, 1, strings.Repeat("x", 800))}), l.Sync())
+		must.Do(t, l.Append(hardState(1, 1, i-1), []*raftpb.Entry{entry(i, 1, strings.Repeat("x", 800))}), l.Sync())
 	}
 	if closed {
-		must(t, l.Close())
+		must.Do(t, l.Close())
 	}
 	names, err := mem.ReadDir(cfg.Dir)
-	must(t, err)
+	must.Do(t, err)
 	if len(names) != 2 {
 		t.Fatalf("got %d segments, want 2", len(names))
 	}
@@ -85,7 +86,7 @@ func TestEveryFlippedByteIsRefusedOrHarmless(t *testing.T) {
 						refused++
 						continue
 					}
-					must(t, l.Close())
+					must.Do(t, l.Close())
 					switch n := len(r.Entries); {
 					case n == 6:
 					case n == 5 && !closed && r.Repaired != "":
@@ -123,14 +124,14 @@ func TestAMissingOrForeignSegmentIsRefused(t *testing.T) {
 	mem, names := filled(t, true)
 	l, _ := reopen(t, config(mem, 4096))
 	for i := uint64(7); i <= 12; i++ {
-		must(t, l.Append(nil, []*raftpb.Entry{entry(i, 1, strings.Repeat("x", 800))}), l.Sync())
+		must.Do(t, l.Append(nil, []*raftpb.Entry{entry(i, 1, strings.Repeat("x", 800))}), l.Sync())
 	}
-	must(t, l.Close())
+	must.Do(t, l.Close())
 	header := readFile(t, mem, names[1])
 	tests := map[string]func(disk *vfs.Mem){
-		"a hole": func(disk *vfs.Mem) { must(t, disk.Remove(names[1])) },
+		"a hole": func(disk *vfs.Mem) { must.Do(t, disk.Remove(names[1])) },
 		"a renamed file": func(disk *vfs.Mem) {
-			must(t, disk.Rename(names[1], filepath.Dir(names[1])+"/00000000000000ff-0000000000000004.wal"))
+			must.Do(t, disk.Rename(names[1], filepath.Dir(names[1])+"/00000000000000ff-0000000000000004.wal"))
 		},
 		"a truncated file": func(disk *vfs.Mem) { writeFile(t, disk, names[1], header[:100]) },
 		"an empty file":    func(disk *vfs.Mem) { writeFile(t, disk, names[1], nil) },
@@ -161,24 +162,24 @@ func TestATornTailIsCutAndReported(t *testing.T) {
 	if len(r.Entries) != 6 || !strings.Contains(r.Repaired, "incomplete write of 24 bytes") {
 		t.Errorf("got %d entries, repaired %q", len(r.Entries), r.Repaired)
 	}
-	must(t, l.Close())
+	must.Do(t, l.Close())
 	l, r = reopen(t, config(mem, 4096))
 	if r.Repaired != "" {
 		t.Errorf("a repaired log was repaired again: %s", r.Repaired)
 	}
-	must(t, l.Close())
+	must.Do(t, l.Close())
 }
 
 func TestBatchAfterHoleIsDiscarded(t *testing.T) {
 	mem := vfs.NewMem()
 	cfg := config(mem, 4096)
 	l, err := wal.Create(cfg, md, wal.Position{})
-	must(t, err)
-	must(t, l.Append(nil, []*raftpb.Entry{entry(1, 1, "a")}), l.Sync())
+	must.Do(t, err)
+	must.Do(t, l.Append(nil, []*raftpb.Entry{entry(1, 1, "a")}), l.Sync())
 	name := filepath.Join(cfg.Dir, "0000000000000001-0000000000000000.wal")
 	before := readFile(t, mem, name)
-	must(t, l.Append(nil, []*raftpb.Entry{entry(2, 1, strings.Repeat("b", 1000))}), l.Sync())
-	must(t, l.Append(nil, []*raftpb.Entry{entry(3, 1, "c")}), l.Sync())
+	must.Do(t, l.Append(nil, []*raftpb.Entry{entry(2, 1, strings.Repeat("b", 1000))}), l.Sync())
+	must.Do(t, l.Append(nil, []*raftpb.Entry{entry(3, 1, "c")}), l.Sync())
 	// Simulate a disk that ignored both syncs, and kept entry 3 but lost entry 2.
 	after := readFile(t, mem, name)
 	copy(after[:1500], before[:1500])
@@ -234,12 +235,12 @@ func FuzzOpenSegment(f *testing.F) {
 					t.Fatalf("entries aren't contiguous: %s", content(r))
 				}
 			}
-			must(t, l.Close())
+			must.Do(t, l.Close())
 			l, again := reopen(t, config(disk, 4096))
 			if content(again) != content(r) || again.Repaired != "" {
 				t.Fatalf("reopened: got %s (%s), want %s", content(again), again.Repaired, content(r))
 			}
-			must(t, l.Close())
+			must.Do(t, l.Close())
 		}
 	})
 }
@@ -252,7 +253,7 @@ func TestAShortenedSegmentIsReportedIfEntriesMayBeLost(t *testing.T) {
 		for size := 512; size <= len(whole); size++ {
 			writeFile(t, mem, names[1], whole[:size])
 			r, err := wal.Read(config(mem, 4096))
-			must(t, err)
+			must.Do(t, err)
 
 			lost, intact := len(r.Entries) < 6, size >= used+32 || (closed && size >= used+8)
 			if (lost && !r.Truncated) || (intact && r.Repaired != "") || strings.Contains(r.Repaired, "never") {
@@ -272,7 +273,7 @@ func TestATornBatchIsNotTakenForATruncation(t *testing.T) {
 	// A nearly full disk gives a segment less than the configured size.
 	for _, segmentSize := range []int64{4096, 8192} {
 		r, err := wal.Read(config(mem, segmentSize))
-		must(t, err)
+		must.Do(t, err)
 		if len(r.Entries) != 5 || r.Truncated || !strings.Contains(r.Repaired, "never acknowledged") {
 			t.Errorf("segments of %d bytes: %d entries, %q", segmentSize, len(r.Entries), r.Repaired)
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // model holds the expected contents of a log.
@@ -70,11 +71,11 @@ func (g *rig) now() model { return g.allowed[len(g.allowed)-1] }
 
 func (g *rig) append(hs *raftpb.HardState, ents ...*raftpb.Entry) {
 	g.allowed = append(g.allowed, g.now().append(hs, ents))
-	must(g.t, g.log.Append(hs, ents))
+	must.Do(g.t, g.log.Append(hs, ents))
 }
 
 func (g *rig) sync() {
-	must(g.t, g.log.Sync())
+	must.Do(g.t, g.log.Sync())
 	g.allowed = g.allowed[len(g.allowed)-1:]
 }
 
@@ -82,12 +83,12 @@ func (g *rig) release(before uint64) {
 	for i := range g.allowed {
 		g.allowed[i].released = before
 	}
-	must(g.t, g.log.ReleaseBefore(before))
+	must.Do(g.t, g.log.ReleaseBefore(before))
 }
 
 func (g *rig) reset(p wal.Position, hs *raftpb.HardState) {
 	g.allowed = append(g.allowed, model{hs: hs, start: p})
-	must(g.t, g.log.Reset(p, hs))
+	must.Do(g.t, g.log.Reset(p, hs))
 	g.allowed = g.allowed[len(g.allowed)-1:]
 }
 
@@ -98,7 +99,7 @@ func (g *rig) check(disk vfs.FS, where string) *wal.Recovered {
 	if err != nil {
 		g.t.Fatalf("%s: Open: %v", where, err)
 	}
-	must(g.t, l.Close())
+	must.Do(g.t, l.Close())
 	for _, m := range g.allowed {
 		if m.matches(r) {
 			return r
@@ -157,10 +158,10 @@ func TestCrashAtEveryOperationRecoversSyncedState(t *testing.T) {
 		return nil
 	}
 	l, err := wal.Create(config(vfs.NewFault(mem, inject), 4096), md, wal.Position{})
-	must(t, err)
+	must.Do(t, err)
 	g.log = l
 	workload(g)
-	must(t, l.Close())
+	must.Do(t, l.Close())
 	g.allowed = g.allowed[len(g.allowed)-1:]
 	g.check(mem.Crash(nil, vfs.CrashDrop), "at the end")
 	t.Logf("%d crashes", crashes)
@@ -185,7 +186,7 @@ func TestCrashBetweenWriteAndSyncOfALargeBatchIsATornTail(t *testing.T) {
 				return nil
 			}
 			l, err := wal.Create(flushingAt(config(vfs.NewFault(mem, inject), segment), 1000), md, wal.Position{})
-			must(t, err)
+			must.Do(t, err)
 			g.log = l
 			for i := uint64(1); i <= 12; i++ {
 				g.append(hardState(1, 1, i-1), entry(i, 1, strings.Repeat("x", 1500)))
@@ -193,7 +194,7 @@ func TestCrashBetweenWriteAndSyncOfALargeBatchIsATornTail(t *testing.T) {
 					g.sync()
 				}
 			}
-			must(t, l.Close())
+			must.Do(t, l.Close())
 		})
 	}
 }
@@ -228,10 +229,10 @@ func TestCrashDuringRepairFindsTheSameLogAgain(t *testing.T) {
 		return nil
 	}
 	l, err := wal.Create(config(vfs.NewFault(mem, inject), 4096), md, wal.Position{})
-	must(t, err)
+	must.Do(t, err)
 	g.log = l
 	workload(g)
-	must(t, l.Close())
+	must.Do(t, l.Close())
 }
 
 func TestCrashDuringCreateLeavesNoLogOrAnEmptyOne(t *testing.T) {
@@ -249,14 +250,14 @@ func TestCrashDuringCreateLeavesNoLogOrAnEmptyOne(t *testing.T) {
 				if err != nil {
 					t.Fatalf("before %+v, %v: %v", op, mode, err)
 				}
-				must(t, l.Close())
+				must.Do(t, l.Close())
 			}
 		}
 		return nil
 	}
 	l, err := wal.Create(config(vfs.NewFault(mem, inject), 4096), md, wal.Position{Index: 3, Term: 1})
-	must(t, err)
-	must(t, l.Close())
+	must.Do(t, err)
+	must.Do(t, l.Close())
 }
 
 // TestRandomHistoriesWithRestartsMatchTheModel runs random operations with random crashes in
@@ -268,7 +269,7 @@ func TestRandomHistoriesWithRestartsMatchTheModel(t *testing.T) {
 			g := &rig{t: t, mem: vfs.NewMem(), allowed: []model{{}}}
 			var err error
 			g.log, err = wal.Create(g.config(), md, wal.Position{})
-			must(t, err)
+			must.Do(t, err)
 			term := uint64(1)
 			for step := range 200 {
 				m := g.now()
@@ -306,15 +307,15 @@ func TestRandomHistoriesWithRestartsMatchTheModel(t *testing.T) {
 					}
 					g.adopt(r, fmt.Sprintf("step %d, %v", step, mode))
 				default:
-					must(t, g.log.Close())
+					must.Do(t, g.log.Close())
 					g.allowed = g.allowed[len(g.allowed)-1:]
 					var r *wal.Recovered
 					g.log, r, err = wal.Open(g.config())
-					must(t, err)
+					must.Do(t, err)
 					g.adopt(r, fmt.Sprintf("step %d, clean restart", step))
 				}
 			}
-			must(t, g.log.Close())
+			must.Do(t, g.log.Close())
 		})
 	}
 }
@@ -344,11 +345,11 @@ func TestRecoveredEntriesAreDurable(t *testing.T) {
 		mem := vfs.NewMem()
 		cfg := flushingAt(config(mem, 4096), 1)
 		l, err := wal.Create(cfg, md, wal.Position{})
-		must(t, err)
+		must.Do(t, err)
 		data := strings.Repeat("x", size)
-		must(t, l.Append(nil, []*raftpb.Entry{entry(1, 1, data)}), l.Sync())
+		must.Do(t, l.Append(nil, []*raftpb.Entry{entry(1, 1, data)}), l.Sync())
 		// Write an entry without syncing or closing the log.
-		must(t, l.Append(nil, []*raftpb.Entry{entry(2, 1, data)}))
+		must.Do(t, l.Append(nil, []*raftpb.Entry{entry(2, 1, data)}))
 
 		_, r := reopen(t, cfg)
 		if len(r.Entries) != 2 {
@@ -359,7 +360,7 @@ func TestRecoveredEntriesAreDurable(t *testing.T) {
 		if got := content(r); got != want {
 			t.Errorf("size %d: after a power cut: got %s, want %s", size, got, want)
 		}
-		must(t, l.Close())
+		must.Do(t, l.Close())
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/internal/files/vfs"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // readEntry returns the next entry of r.
@@ -208,7 +209,7 @@ func TestReaderFollowsTheModel(t *testing.T) {
 func fill(t *testing.T, l *wal.Log, first, last uint64) {
 	t.Helper()
 	for i := first; i <= last; i++ {
-		must(t, l.Append(nil, []*raftpb.Entry{entry(i, 1, fmt.Sprintf("%1024d", i))}), l.Sync())
+		must.Do(t, l.Append(nil, []*raftpb.Entry{entry(i, 1, fmt.Sprintf("%1024d", i))}), l.Sync())
 	}
 }
 
@@ -230,12 +231,12 @@ func TestReaderReadsLittleMoreThanItReturns(t *testing.T) {
 	cfg := config(disk, 6<<20)
 	cfg.NoSync = true
 	l, err := wal.Create(cfg, md, wal.Position{})
-	must(t, err)
+	must.Do(t, err)
 	tail := l.NewReader(1)
 	for i := uint64(1); i <= entries; i++ {
 		fill(t, l, i, i)
 		_, err := readEntry(tail, i)
-		must(t, err)
+		must.Do(t, err)
 		tail.Pause()
 	}
 	if read > entries*1100 || open != 1 {
@@ -250,7 +251,7 @@ func TestReaderReadsLittleMoreThanItReturns(t *testing.T) {
 		}
 	}
 	seek("while writing")
-	must(t, l.Close())
+	must.Do(t, l.Close())
 	l, _ = reopen(t, cfg)
 	seek("after a restart")
 }
@@ -261,7 +262,7 @@ func TestReaderRunsConcurrentlyWithTheWriter(t *testing.T) {
 	cfg := config(vfs.OS(), 32<<10)
 	cfg.Dir, cfg.NoSync = t.TempDir(), true
 	l, err := wal.Create(cfg, md, wal.Position{})
-	must(t, err)
+	must.Do(t, err)
 	var released atomic.Uint64
 	committed, done := make(chan uint64, entries), make(chan struct{})
 	go func() {
@@ -283,11 +284,11 @@ func TestReaderRunsConcurrentlyWithTheWriter(t *testing.T) {
 		fill(t, l, i, i)
 		committed <- i
 		released.Store(i)
-		must(t, l.ReleaseBefore(i))
+		must.Do(t, l.ReleaseBefore(i))
 	}
 	close(committed)
 	<-done
-	must(t, l.Close())
+	must.Do(t, l.Close())
 	if _, err := l.NewReader(entries).Next(entries); !errors.Is(err, wal.ErrClosed) {
 		t.Errorf("reading a closed log: %v", err)
 	}
@@ -302,13 +303,13 @@ func TestReaderReportsDamage(t *testing.T) {
 	} {
 		cfg := config(vfs.NewMem(), 64<<10)
 		l, err := wal.Create(cfg, md, wal.Position{})
-		must(t, err)
+		must.Do(t, err)
 		fill(t, l, 1, 3)
 		names, err := cfg.FS.ReadDir(cfg.Dir)
-		must(t, err)
+		must.Do(t, err)
 		f, err := cfg.FS.OpenFile(filepath.Join(cfg.Dir, names[0]), os.O_RDWR, 0)
-		must(t, err)
-		must(t, damage(f), f.Close())
+		must.Do(t, err)
+		must.Do(t, damage(f), f.Close())
 		if _, err := l.NewReader(1).Next(3); !errors.Is(err, wal.ErrCorrupt) || !strings.Contains(err.Error(), names[0]) {
 			t.Errorf("%s: got %v, want ErrCorrupt with the file's name", name, err)
 		}
@@ -319,14 +320,14 @@ func TestRecentStartKeepsAQuarterOfASegment(t *testing.T) {
 	t.Parallel()
 	cfg := config(vfs.NewMem(), 64<<10)
 	l, err := wal.Create(cfg, md, wal.Position{})
-	must(t, err)
+	must.Do(t, err)
 	for i := uint64(1); i <= 200; i++ {
 		fill(t, l, i, i)
 		if i%37 == 0 {
-			must(t, l.Close())
+			must.Do(t, l.Close())
 			l, _ = reopen(t, cfg)
 		}
-		must(t, l.ReleaseBefore(l.RecentStart()))
+		must.Do(t, l.ReleaseBefore(l.RecentStart()))
 		if _, err := l.NewReader(i - min(i-1, 14)).Next(i); err != nil || l.Size() > 2*cfg.SegmentSize {
 			t.Fatalf("after entry %d, the log has %d bytes: %v", i, l.Size(), err)
 		}

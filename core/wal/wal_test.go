@@ -16,19 +16,13 @@ import (
 
 	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 var md = wal.Metadata{NodeID: 0xabc, ClusterID: 0xdef}
 
 func config(fsys vfs.FS, segment int64) wal.Config {
 	return wal.Config{FS: fsys, Dir: "/data/wal", SegmentSize: segment, Now: func() time.Time { return time.Unix(1, 0) }}
-}
-
-func must(t testing.TB, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
 }
 
 func entry(index, term uint64, data string) *raftpb.Entry {
@@ -127,10 +121,10 @@ func TestLogRoundTrip(t *testing.T) {
 				mem := vfs.NewMem()
 				cfg := config(mem, 4096)
 				l, err := wal.Create(cfg, md, wal.Position{})
-				must(t, err)
-				must(t, tt.run(l), l.Sync())
+				must.Do(t, err)
+				must.Do(t, tt.run(l), l.Sync())
 				if closed {
-					must(t, l.Close(), l.Close())
+					must.Do(t, l.Close(), l.Close())
 				} else {
 					mem = mem.Crash(nil, vfs.CrashDrop)
 					cfg.FS = mem
@@ -140,7 +134,7 @@ func TestLogRoundTrip(t *testing.T) {
 					if got := content(r); got != tt.want || r.Repaired != "" {
 						t.Fatalf("got %s (%s), want %s", got, r.Repaired, tt.want)
 					}
-					must(t, l.Close())
+					must.Do(t, l.Close())
 				}
 			})
 		}
@@ -151,19 +145,19 @@ func TestSegmentsRotateAndAreReleased(t *testing.T) {
 	mem := vfs.NewMem()
 	cfg := config(mem, 4096)
 	l, err := wal.Create(cfg, md, wal.Position{Index: 10, Term: 1})
-	must(t, err)
+	must.Do(t, err)
 	for i := uint64(11); i <= 40; i++ {
-		must(t, l.Append(hardState(1, 1, i-1), []*raftpb.Entry{entry(i, 1, strings.Repeat("x", 500))}), l.Sync())
+		must.Do(t, l.Append(hardState(1, 1, i-1), []*raftpb.Entry{entry(i, 1, strings.Repeat("x", 500))}), l.Sync())
 	}
 	names, err := mem.ReadDir(cfg.Dir)
-	must(t, err)
+	must.Do(t, err)
 	if len(names) != 5 || names[0] != "0000000000000001-000000000000000a.wal" {
 		t.Fatalf("segments: got %q", names)
 	}
 	if got := l.Size(); got != 5*4096 {
 		t.Errorf("Size: got %d, want %d", got, 5*4096)
 	}
-	must(t, l.ReleaseBefore(25))
+	must.Do(t, l.ReleaseBefore(25))
 	released := l.Size()
 	if released >= 5*4096 {
 		t.Error("ReleaseBefore released nothing")
@@ -175,34 +169,36 @@ func TestSegmentsRotateAndAreReleased(t *testing.T) {
 	if want := int(40 - r.Start.Index); len(r.Entries) != want || r.HardState.GetCommit() != 39 {
 		t.Errorf("got %d entries, commit %d, want %d, 39", len(r.Entries), r.HardState.GetCommit(), want)
 	}
-	must(t, l.ReleaseBefore(1000))
+	must.Do(t, l.ReleaseBefore(1000))
 	if l.Last() != (wal.Position{Index: 40, Term: 1}) {
 		t.Errorf("Last after releasing all: %+v", l.Last())
 	}
-	must(t, l.Append(nil, []*raftpb.Entry{entry(41, 2, "y")}), l.Close())
+	must.Do(t, l.Append(nil, []*raftpb.Entry{entry(41, 2, "y")}), l.Close())
 }
 
 func TestRewrittenReleasedEntriesOnlyMoveStart(t *testing.T) {
 	mem := vfs.NewMem()
 	cfg := config(mem, 4096)
 	l, err := wal.Create(cfg, md, wal.Position{})
-	must(t, err)
+	must.Do(t, err)
 	big := strings.Repeat("x", 1000)
-	must(t, l.Append(nil, []*raftpb.Entry{entry(1, 1, big), entry(2, 1, big), entry(3, 1, big)}), l.Sync())
+	must.Do(t, l.Append(nil, []*raftpb.Entry{entry(1, 1, big), entry(2, 1, big), entry(3, 1, big)}), l.Sync())
 	// This append starts a new segment after entry 3. It also overwrites entries 2 and 3, which are
 	// in the old segment.
-	must(t, l.Append(nil, []*raftpb.Entry{entry(2, 2, big), entry(3, 2, "c"), entry(4, 2, "d"), entry(5, 2, "e")}), l.Sync())
-	must(t, l.ReleaseBefore(5), l.Close())
+	must.Do(t, l.Append(nil, []*raftpb.Entry{
+		entry(2, 2, big), entry(3, 2, "c"), entry(4, 2, "d"), entry(5, 2, "e"),
+	}), l.Sync())
+	must.Do(t, l.ReleaseBefore(5), l.Close())
 	l, r := reopen(t, cfg)
 	if got, want := content(r), "none (2,2) 3.2=c 4.2=d 5.2=e"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	must(t, l.Close())
+	must.Do(t, l.Close())
 }
 
 func TestAppendRefusesGapsAndEntriesBelowTheStart(t *testing.T) {
 	l, err := wal.Create(config(vfs.NewMem(), 4096), md, wal.Position{Index: 5, Term: 1})
-	must(t, err)
+	must.Do(t, err)
 	for _, ents := range [][]*raftpb.Entry{
 		{entry(7, 1, "")}, {entry(5, 1, "")}, {entry(6, 1, ""), entry(8, 1, "")},
 	} {
@@ -210,7 +206,7 @@ func TestAppendRefusesGapsAndEntriesBelowTheStart(t *testing.T) {
 			t.Errorf("entry %d: got %v, want ErrOutOfOrder", ents[0].GetIndex(), err)
 		}
 	}
-	must(t, l.Append(nil, []*raftpb.Entry{entry(6, 1, "")}), l.Close())
+	must.Do(t, l.Append(nil, []*raftpb.Entry{entry(6, 1, "")}), l.Close())
 	if err := l.Append(nil, nil); !errors.Is(err, wal.ErrClosed) {
 		t.Errorf("after Close: got %v, want ErrClosed", err)
 	}
@@ -222,8 +218,8 @@ func TestOpenAndCreateReportExistence(t *testing.T) {
 		t.Errorf("Open without a log: got %v, want ErrNotExist", err)
 	}
 	l, err := wal.Create(cfg, md, wal.Position{})
-	must(t, err)
-	must(t, l.Close())
+	must.Do(t, err)
+	must.Do(t, l.Close())
 	if _, err := wal.Create(cfg, md, wal.Position{}); !errors.Is(err, wal.ErrExist) {
 		t.Errorf("Create over a log: got %v, want ErrExist", err)
 	}
@@ -252,10 +248,10 @@ func TestTheFirstFailedWriteOrSyncIsFinal(t *testing.T) {
 					return nil
 				}), 4096)
 				l, err := wal.Create(cfg, md, wal.Position{})
-				must(t, err)
-				must(t, l.Append(nil, []*raftpb.Entry{entry(1, 1, strings.Repeat("a", 2000))}), l.Sync())
+				must.Do(t, err)
+				must.Do(t, l.Append(nil, []*raftpb.Entry{entry(1, 1, strings.Repeat("a", 2000))}), l.Sync())
 				armed = true
-				must(t, l.Append(nil, []*raftpb.Entry{entry(2, 1, strings.Repeat("b", 2000))}))
+				must.Do(t, l.Append(nil, []*raftpb.Entry{entry(2, 1, strings.Repeat("b", 2000))}))
 				if err := l.Sync(); !errors.Is(err, wal.ErrFailed) || !errors.Is(err, errors.Unwrap(fault)) && !errors.Is(err, fault) {
 					t.Fatalf("Sync: got %v, want ErrFailed and the cause", err)
 				}
@@ -267,13 +263,13 @@ func TestTheFirstFailedWriteOrSyncIsFinal(t *testing.T) {
 						t.Errorf("%s after the failure: got %v, want ErrFailed", what, err)
 					}
 				}
-				must(t, l.Close())
+				must.Do(t, l.Close())
 				cfg.FS = mem
 				l, r := reopen(t, cfg)
 				if len(r.Entries) < 1 || r.Entries[0].GetIndex() != 1 {
 					t.Errorf("the acknowledged entry is gone: %s", content(r))
 				}
-				must(t, l.Close())
+				must.Do(t, l.Close())
 			})
 		}
 	}
@@ -286,29 +282,29 @@ func TestOneBatchIsOneWriteAndOneSync(t *testing.T) {
 	cfg.OnSync = func(time.Duration) { syncs++ }
 	cfg.OnWrite = func(_ time.Duration, n int) { writes, bytes = writes+1, bytes+n }
 	l, err := wal.Create(cfg, md, wal.Position{})
-	must(t, err)
+	must.Do(t, err)
 	ops := fault.Ops()
 	for i := uint64(1); i <= 10; i++ {
-		must(t, l.Append(hardState(1, 1, i-1), []*raftpb.Entry{entry(i, 1, "data")}))
+		must.Do(t, l.Append(hardState(1, 1, i-1), []*raftpb.Entry{entry(i, 1, "data")}))
 	}
-	must(t, l.Sync(), l.Sync())
+	must.Do(t, l.Sync(), l.Sync())
 	if got := fault.Ops() - ops; got != 2 || syncs != 1 || writes != 1 || bytes < 10*len("data") {
 		t.Errorf("ten appends and a sync: got %d operations, %d syncs and %d writes of %d bytes reported, want 2, 1, 1", got, syncs, writes, bytes)
 	}
-	must(t, l.Close())
+	must.Do(t, l.Close())
 }
 
 func TestNoSyncNeverSyncs(t *testing.T) {
 	mem := vfs.NewMem()
 	fault := vfs.NewFault(mem, nil)
-	must(t, vfs.EnsureDir(fault, "/data/wal"))
+	must.Do(t, vfs.EnsureDir(fault, "/data/wal"))
 	cfg := config(fault, 4096)
 	cfg.NoSync = true
 	l, err := wal.Create(cfg, md, wal.Position{})
-	must(t, err)
+	must.Do(t, err)
 	before := fault.Count(vfs.OpSyncDir) // do not count the sync of the parent directory by Create
 	for i := uint64(1); i <= 20; i++ {
-		must(t, l.Append(nil, []*raftpb.Entry{entry(i, 1, strings.Repeat("a", 1000))}), l.Sync())
+		must.Do(t, l.Append(nil, []*raftpb.Entry{entry(i, 1, strings.Repeat("a", 1000))}), l.Sync())
 	}
 	if n := fault.Count(vfs.OpSync) + fault.Count(vfs.OpSyncDir) - before; n != 0 {
 		t.Errorf("got %d syncs, want none", n)
@@ -318,18 +314,18 @@ func TestNoSyncNeverSyncs(t *testing.T) {
 	if len(r.Entries) != 20 {
 		t.Errorf("after the process was killed: got %d entries, want 20", len(r.Entries))
 	}
-	must(t, l.Close())
+	must.Do(t, l.Close())
 }
 
 func TestRestartsDoNotAccumulateFiles(t *testing.T) {
 	mem := vfs.NewMem()
 	cfg := config(mem, 1<<16)
 	l, err := wal.Create(cfg, md, wal.Position{})
-	must(t, err)
+	must.Do(t, err)
 	for i := range uint64(50) {
-		must(t, l.Append(hardState(i+1, 0, 0), []*raftpb.Entry{entry(i+1, 1, "x")}), l.Sync())
+		must.Do(t, l.Append(hardState(i+1, 0, 0), []*raftpb.Entry{entry(i+1, 1, "x")}), l.Sync())
 		if i%2 == 0 {
-			must(t, l.Close())
+			must.Do(t, l.Close())
 		} else {
 			mem = mem.Crash(nil, vfs.CrashKeep)
 			cfg.FS = mem
@@ -337,32 +333,34 @@ func TestRestartsDoNotAccumulateFiles(t *testing.T) {
 		l, _ = reopen(t, cfg)
 	}
 	names, err := mem.ReadDir(cfg.Dir)
-	must(t, err)
+	must.Do(t, err)
 	if len(names) != 1 {
 		t.Errorf("got %d files after 50 restarts, want 1: %q", len(names), names)
 	}
-	must(t, l.Close())
+	must.Do(t, l.Close())
 }
 
 func TestLogOnTheOperatingSystemSurvivesReopening(t *testing.T) {
 	cfg := wal.Config{FS: vfs.OS(), Dir: filepath.Join(t.TempDir(), "a", "wal"), SegmentSize: 1 << 16}
 	l, err := wal.Create(cfg, md, wal.Position{})
-	must(t, err)
+	must.Do(t, err)
 	rng := rand.New(rand.NewPCG(1, 1))
 	for i := uint64(1); i <= 300; i++ {
-		must(t, l.Append(hardState(1, 1, i-1), []*raftpb.Entry{entry(i, 1, strings.Repeat("d", rng.IntN(2000)))}), l.Sync())
+		must.Do(t, l.Append(hardState(1, 1, i-1), []*raftpb.Entry{
+			entry(i, 1, strings.Repeat("d", rng.IntN(2000))),
+		}), l.Sync())
 	}
-	must(t, l.Close())
+	must.Do(t, l.Close())
 	l, r := reopen(t, cfg)
 	if len(r.Entries) != 300 || r.Repaired != "" {
 		t.Errorf("got %d entries, repaired %q, want 300, nothing", len(r.Entries), r.Repaired)
 	}
-	must(t, l.Close())
+	must.Do(t, l.Close())
 	names, err := os.ReadDir(cfg.Dir)
-	must(t, err)
+	must.Do(t, err)
 	for _, n := range names {
 		info, err := n.Info()
-		must(t, err)
+		must.Do(t, err)
 		if info.Mode().Perm() != vfs.FilePerm {
 			t.Errorf("%s: mode %v", n.Name(), info.Mode())
 		}
@@ -378,7 +376,7 @@ func TestLogContinuesOnNearlyFullDisk(t *testing.T) {
 	mem := vfs.NewMem()
 	cfg := config(mem, segment)
 	l, err := wal.Create(cfg, md, wal.Position{})
-	must(t, err)
+	must.Do(t, err)
 	next, value := uint64(1), strings.Repeat("x", 1000)
 	write := func(n int) (err error) {
 		for ; n > 0 && err == nil; n-- {
@@ -387,19 +385,19 @@ func TestLogContinuesOnNearlyFullDisk(t *testing.T) {
 		}
 		return err
 	}
-	must(t, write(segment/1000*3/2)) // fills half of the second segment
+	must.Do(t, write(segment/1000*3/2)) // fills half of the second segment
 	// After a close or a kill, the log must reopen using only the space that it already holds.
 	mem.SetCapacity(2*segment + 2000)
 	for range 3 {
-		must(t, l.Close())
+		must.Do(t, l.Close())
 		l, _ = reopen(t, cfg)
-		must(t, write(1))
+		must.Do(t, write(1))
 		l, _ = reopen(t, cfg)
-		must(t, write(1))
+		must.Do(t, write(1))
 	}
 	// A third segment uses the remaining space.
 	mem.SetCapacity(2*segment + segment/2)
-	must(t, write(segment/1000*3/4))
+	must.Do(t, write(segment/1000*3/4))
 	err = write(segment / 1000)
 	if !errors.Is(err, wal.ErrFailed) || !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("a full disk: %v", err)
@@ -413,5 +411,5 @@ func TestLogContinuesOnNearlyFullDisk(t *testing.T) {
 	if next = uint64(len(r.Entries)) + 1; next <= acked {
 		t.Errorf("%d entries are left of %d", len(r.Entries), acked)
 	}
-	must(t, write(1), l.Close())
+	must.Do(t, write(1), l.Close())
 }

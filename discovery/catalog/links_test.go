@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/golden"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -49,11 +50,6 @@ func dumpLinks(s *Snapshot) (out string) {
 // Each step prints the changes passed to OnChange, and the remote replicas if they have changed.
 func TestLinksTranscript(t *testing.T) {
 	golden.Play(t, "testdata/links.txt", func(t *testing.T) func(string) string {
-		must := func(err error) {
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
 		var mu sync.Mutex // guards the recorded changes
 		var reported, shown string
 		cfg := Config{Client: membertest.Open(t).Client(t), MaxAge: time.Minute, File: filepath.Join(t.TempDir(), "registry"), OnChange: func(ch Change) {
@@ -62,25 +58,25 @@ func TestLinksTranscript(t *testing.T) {
 			reported += fmt.Sprintln("changed:", ch.Services, "and far", slices.SortedFunc(slices.Values(ch.Far), func(a, b ServiceName) int { return strings.Compare(a.Name, b.Name) }))
 		}}
 		c, err := Open(t.Context(), cfg)
-		must(err)
+		must.Do(t, err)
 		t.Cleanup(func() { c.Close() })
-		must(c.Await(t.Context(), 1))
+		must.Do(t, c.Await(t.Context(), 1))
 		return func(step string) string {
 			switch words := strings.Fields(step); words[0] {
 			case "follow":
 				c.FollowLinks()
 			case "read": // read one service, or all services, from the given data centres
 				s, err := NewSnapshot(1).ReadLinks(t.Context(), cfg.Client, map[string]ServiceName{"web": {"default", "web"}}[words[1]], words[2:]...)
-				must(err)
+				must.Do(t, err)
 				return dumpLinks(s)
 			case "restart": // restart while the store is unreachable
 				c.Close()
 				cfg.Client, err = sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"member:1"}, Dial: func(context.Context, string) (net.Conn, error) { return nil, net.ErrClosed }})
-				must(err)
+				must.Do(t, err)
 				t.Cleanup(func() { c.Close(); cfg.Client.Close() })
 				cfg.MaxAge = 0
 				c, err = Open(t.Context(), cfg)
-				must(err)
+				must.Do(t, err)
 			case "await":
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func TestUnchangedRestartDownloadsNoInstances(t *testing.T) {
@@ -37,7 +38,7 @@ func TestChangesAreAppendedAndDamageIsRejected(t *testing.T) {
 		base, journal := h.cfg.File+".used", h.cfg.File+".used.journal"
 		read := func(path string) []byte {
 			b, err := os.ReadFile(path)
-			h.must(err)
+			must.Do(h.t, err)
 			return b
 		}
 		h.write("inst web/a 10.0.0.1:80")
@@ -71,8 +72,8 @@ func TestChangesAreAppendedAndDamageIsRejected(t *testing.T) {
 			{"short base", firstBase[:10], changes, "web?"},
 		} {
 			h.c.Close()
-			h.must(os.WriteFile(base, c.base, 0o600))
-			h.must(os.WriteFile(journal, c.journal, 0o600))
+			must.Do(h.t, os.WriteFile(base, c.base, 0o600))
+			must.Do(h.t, os.WriteFile(journal, c.journal, 0o600))
 			h.start()
 			h.want(c.name, c.want, "web")
 			if err := h.c.FileError(); (err != nil) != (c.name != "intact" && c.name != "torn tail") {
@@ -91,18 +92,18 @@ func TestBaseFileIsCurrentAfterAStopAndNeverExpires(t *testing.T) {
 		h.require(svc("web"))
 		h.pass(5 * time.Minute)
 		whileRunning, err := os.ReadFile(base)
-		h.must(err)
+		must.Do(h.t, err)
 		h.write("inst web/b 10.0.0.1:80")
 		h.pass(3 * time.Second)
 		h.disconnect()
 		h.c.Close()
-		h.must(os.RemoveAll(base + ".journal"))
+		must.Do(h.t, os.RemoveAll(base+".journal"))
 		h.start()
 		h.want("without the journal of a clean stop", "web[a b]", "web")
 
 		h.c.Close()
-		h.must(os.WriteFile(base, whileRunning, 0o600))
-		h.must(os.RemoveAll(base + ".journal"))
+		must.Do(h.t, os.WriteFile(base, whileRunning, 0o600))
+		must.Do(h.t, os.RemoveAll(base+".journal"))
 		h.start()
 		h.want("without the journal of a quiet catalog", "web[a]", "web")
 	})
@@ -121,9 +122,9 @@ func TestFileDamagedWhileRunningIsWrittenAgain(t *testing.T) {
 						h.pass(3 * time.Second)
 					}
 					b, err := os.ReadFile(h.cfg.File + suffix)
-					h.must(err)
+					must.Do(h.t, err)
 					b[60] ^= 1
-					h.must(os.WriteFile(h.cfg.File+suffix, b, 0o600))
+					must.Do(h.t, os.WriteFile(h.cfg.File+suffix, b, 0o600))
 					return b
 				}
 				damaged := damage("a", "b")
@@ -135,7 +136,7 @@ func TestFileDamagedWhileRunningIsWrittenAgain(t *testing.T) {
 				h.disconnect()
 				h.start()
 				h.want("after damage just before the stop", "web[a b c d]", "web")
-				h.must(h.c.FileError())
+				must.Do(h.t, h.c.FileError())
 			})
 		})
 	}

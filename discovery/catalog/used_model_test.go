@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -160,7 +161,7 @@ func (h *followedCluster) writeStep(history *modeltest.History, step modeltest.S
 		op = sdk.OpDelete(key)
 	}
 	r, err := h.writer.Txn(h.t.Context(), sdk.Txn{Then: []sdk.Op{op}})
-	h.must(err)
+	must.Do(h.t, err)
 	return r.Header.Revision
 }
 
@@ -169,7 +170,7 @@ func playUsed(h *followedCluster, history *modeltest.History) error {
 	all := questions()
 	rev := h.write("key dc/name us", "heard eu 0s")
 	whole, err := catalog.Open(h.t.Context(), catalog.Config{Client: h.writer})
-	h.must(err)
+	must.Do(h.t, err)
 	defer whole.Close()
 	whole.FollowLinks()
 	h.start()
@@ -204,7 +205,7 @@ func playUsed(h *followedCluster, history *modeltest.History) error {
 			h.pass(2 * time.Second)
 		}
 		h.await(rev)
-		h.must(whole.Await(h.t.Context(), rev))
+		must.Do(h.t, whole.Await(h.t.Context(), rev))
 		h.pass(300 * time.Millisecond) // other data centres have a feed of their own
 		s := h.c.Snapshot()
 		if err := checkUsed(all, old, s, whole.Snapshot(), h.takeChanges()); err != nil {
@@ -271,10 +272,10 @@ func playRetention(h *followedCluster, history *modeltest.History) error {
 	all := questions()
 	h.write("key dc/name us")
 	client, err := sdk.Open(h.t.Context(), sdk.Config{Endpoints: []string{"a:1"}, Dial: h.network.Dial})
-	h.must(err)
+	must.Do(h.t, err)
 	defer client.Close()
 	whole, err := catalog.Open(h.t.Context(), catalog.Config{Client: client})
-	h.must(err)
+	must.Do(h.t, err)
 	defer whole.Close()
 	whole.FollowLinks()
 	all = slices.DeleteFunc(all, func(q question) bool { return q.dc != "" })

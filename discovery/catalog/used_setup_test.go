@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/followtest"
 	"github.com/musterhq/muster/internal/testutil/golden"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -55,13 +56,6 @@ func newFollowedCluster(t *testing.T) *followedCluster {
 func (h *followedCluster) bootstrap() {
 	h.member = followtest.Open(h.t).Member
 	h.writer = h.member.Client(h.t)
-}
-
-func (h *followedCluster) must(err error) {
-	h.t.Helper()
-	if err != nil {
-		h.t.Fatal(err)
-	}
 }
 
 func (h *followedCluster) connect()    { h.network.Set("a:1", h.member) }
@@ -110,7 +104,7 @@ func (h *followedCluster) start() {
 		cfg.Username, cfg.Password = h.user, membertest.Password
 	}
 	client, err := sdk.Open(h.t.Context(), cfg)
-	h.must(err)
+	must.Do(h.t, err)
 	h.changes = nil
 	h.cfg.Client, h.cfg.OnChange = client, func(ch catalog.Change) {
 		h.mu.Lock()
@@ -118,7 +112,7 @@ func (h *followedCluster) start() {
 		h.changes = append(h.changes, ch)
 	}
 	c, err := catalog.Open(h.t.Context(), h.cfg)
-	h.must(err)
+	must.Do(h.t, err)
 	c.FollowLinks()
 	h.c = c
 	h.t.Cleanup(func() { c.Close(); client.Close() })
@@ -139,7 +133,7 @@ func (h *followedCluster) require(topics ...catalog.Topic) *catalog.Snapshot {
 	ctx, cancel := context.WithTimeout(h.t.Context(), time.Minute)
 	defer cancel()
 	s, err := h.c.Require(ctx, topics...)
-	h.must(err)
+	must.Do(h.t, err)
 	return s
 }
 
@@ -147,7 +141,7 @@ func (h *followedCluster) await(rev int64) *catalog.Snapshot {
 	h.t.Helper()
 	ctx, cancel := context.WithTimeout(h.t.Context(), time.Minute)
 	defer cancel()
-	h.must(h.c.Await(ctx, rev))
+	must.Do(h.t, h.c.Await(ctx, rev))
 	return h.c.Snapshot()
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/testutil/golden"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -163,7 +164,7 @@ func TestRefusedTopicStaysUnknown(t *testing.T) {
 		_, err := pb.NewAuthClient(root.Conn()).RoleRevokePermission(t.Context(), &pb.AuthRoleRevokePermissionRequest{
 			Role: "app", Key: []byte(discovery.Prefix), RangeEnd: []byte("/muster/v10"),
 		})
-		h.must(err)
+		must.Do(h.t, err)
 		h.pass(5 * time.Second)
 		h.want("without permission", "web[a] db?", "web", "db")
 		if ch := h.takeChanges(); len(ch) != 1 || len(ch[0].Services) > 0 || !slices.Equal(ch[0].Refused, []catalog.Topic{svc("db")}) {
@@ -262,7 +263,7 @@ func TestFollowedServicesOfReplacedClusterAreRetained(t *testing.T) {
 	inCluster(t, func(t *testing.T, h *followedCluster) {
 		h.cfg.MaxAge = time.Minute // also limits retention
 		_, err := h.writer.Put(t.Context(), hostrecord.AddressKey("h1"), hostrecord.Encode(hostrecord.Address{Addr: "10.0.0.9"}))
-		h.must(err)
+		must.Do(h.t, err)
 		h.write("inst web/a 10.0.0.1:80 node=h1", "inst web/drained 10.0.0.1:81", `ovr web/drained {"admin":"drain"}`,
 			"inst db/a 10.0.0.1:82", "inst back/a 10.0.0.1:83", "inst same/a 10.0.0.1:84")
 		h.start()
@@ -309,7 +310,7 @@ func TestFailoverWorksAndAgesDuringOutage(t *testing.T) {
 			return h.c.Snapshot().Route("", "web", func(*catalog.InstanceView) bool { return true })
 		}
 		eu, err := h.c.Snapshot().In("eu")
-		h.must(err)
+		must.Do(h.t, err)
 		if r := route(); r.Whole.DC != "eu" || !r.StaleSince.IsZero() || eu.Knows(svc("db")) || eu.Service("", "db") != nil {
 			t.Errorf("the route is %+v, and the replica has %v", r, eu.Service("", "db"))
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/testutil/golden"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -25,12 +26,12 @@ func TestTranscripts(t *testing.T) {
 	golden.Play(t, "testdata/*.txt", func(t *testing.T) func(string) string {
 		d := &dialogue{t: t, m: &member{Client: membertest.Open(t).Client(t)}, mux: http.NewServeMux(), open: map[string]*call{}}
 		d.m.api = New(d.m.config())
-		d.must(d.m.api.Mount(func(pattern string, h http.Handler) error { d.mux.Handle(pattern, h); return nil }))
+		must.Do(d.t, d.m.api.Mount(func(pattern string, h http.Handler) error { d.mux.Handle(pattern, h); return nil }))
 		var err error
 		d.m.cat, err = catalog.Open(t.Context(), catalog.Config{
 			Client: d.m.Client, MaxAge: 5 * time.Minute, PingInterval: time.Hour, OnChange: func(ch catalog.Change) { d.m.changed(ch) },
 		})
-		d.must(err)
+		must.Do(d.t, err)
 		t.Cleanup(func() { d.m.cat.Close() })
 		// Start at a fixed simulated time, however long the startup took.
 		<-time.After(time.Until(time.Date(2000, 1, 1, 0, 0, 20, 0, time.UTC)))
@@ -44,13 +45,6 @@ type dialogue struct {
 	m    *member
 	mux  *http.ServeMux
 	open map[string]*call
-}
-
-func (d *dialogue) must(err error) {
-	d.t.Helper()
-	if err != nil {
-		d.t.Fatal(err)
-	}
 }
 
 // step runs one step of a transcript, and returns the output that all open requests received during
@@ -73,20 +67,20 @@ func (d *dialogue) step(step string) (out string) {
 	case verb == "links":
 		d.m.cat.FollowLinks()
 	case verb == "compact":
-		d.must(d.m.Compact(ctx, d.m.cat.Snapshot().Rev()))
+		must.Do(d.t, d.m.Compact(ctx, d.m.cat.Snapshot().Rev()))
 	case verb == "leases":
 		ids, err := d.m.Leases(ctx)
-		d.must(err)
+		must.Do(d.t, err)
 		out = fmt.Sprintf("%x\n", slices.Sorted(slices.Values(ids)))
 	case verb == "stored":
 		r, err := d.m.Client.Get(ctx, discovery.Prefix+rest, sdk.WithPrefix())
-		d.must(err)
+		must.Do(d.t, err)
 		for _, kv := range r.KVs {
 			out += fmt.Sprintf("%s rev %d lease %x %s\n", kv.Key, kv.ModRevision, kv.Lease, milliseconds.ReplaceAll(kv.Value, []byte("${1}…")))
 		}
 	default:
 		if rev := golden.Write(d.t, d.m.Client, step); rev > 0 {
-			d.must(d.m.cat.Await(ctx, rev))
+			must.Do(d.t, d.m.cat.Await(ctx, rev))
 			out = fmt.Sprintln("rev", rev)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar"
 )
 
@@ -42,7 +43,7 @@ func TestBadRequestsAreRefusedAndChangeNothing(t *testing.T) {
 				r.do(line).is(code)
 			}
 		}
-		must(0, os.MkdirAll(r.cfg.File+".tmp/full", 0o700))
+		must.Get(0, os.MkdirAll(r.cfg.File+".tmp/full", 0o700))
 		r.do(register+`{"Name":"a"}`).is(500, "cannot save")
 		r.pass(time.Second)
 		r.do("GET catalog/services").is(200, `={"web":[]}`)
@@ -124,7 +125,9 @@ func TestServicesAsClientsRegisterThem(t *testing.T) {
 		r.do(`PUT agent/service/register?replace-existing-checks {"Name":"db"}`).is(200)
 		r.do("GET agent/checks").is(200, "!My check")
 
-		must(0, r.cfg.Registrar.Set("files", []registrar.ServiceConfig{{Foreign: true, Name: "job", Checks: []registrar.CheckConfig{{ID: "beat", TTL: time.Hour}}}}))
+		must.Get(0, r.cfg.Registrar.Set("files", []registrar.ServiceConfig{
+			{Foreign: true, Name: "job", Checks: []registrar.CheckConfig{{ID: "beat", TTL: time.Hour}}},
+		}))
 		r.do("PUT agent/check/pass/beat").is(200)
 		r.do("PUT agent/service/deregister/job").is(400, `"files"`)
 
@@ -159,7 +162,7 @@ func TestKeys(t *testing.T) {
 			if r.do("GET kv/app/?recurse&index="+index).is(200, "!sub/b").index() == index {
 				r.Error("a deletion did not end the wait")
 			}
-			r.cfg.Client.Compact(r.Context(), must(r.cfg.Revision(r.Context())))
+			r.cfg.Client.Compact(r.Context(), must.Get(r.cfg.Revision(r.Context())))
 		}
 		old := r.watch("kv/app/a?")
 		r.do("DELETE kv//muster?recurse").is(200)

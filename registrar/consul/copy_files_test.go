@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 )
@@ -41,9 +42,9 @@ func TestACopyReportsHowAServiceDiffersFromItsFile(t *testing.T) {
 			{file: `{"Port":1}`, consul: `null`},
 		} {
 			var s consuljson.Service
-			must(0, json.Unmarshal([]byte(c.file), &s))
+			must.Get(0, json.Unmarshal([]byte(c.file), &s))
 			s.ID, s.Name = "DB_1", "db"
-			must(0, r.cfg.Registrar.Set(filesSource, []registrar.ServiceConfig{must(s.Config())}))
+			must.Get(0, r.cfg.Registrar.Set(filesSource, []registrar.ServiceConfig{must.Get(s.Config())}))
 			r.pass(time.Second)
 
 			o := consuldef.Original{Incomplete: !c.registered, Definition: []byte(c.consul)}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar"
 )
 
@@ -28,7 +29,7 @@ func (r *rig) inConsul(port int, status string) (service, report consuldef.Origi
 }
 
 func (r *rig) copyAll(originals ...consuldef.Original) string {
-	result := must(r.api.Load().Copy(context.WithValue(r.Context(), tokenKey{}, ""), originals))
+	result := must.Get(r.api.Load().Copy(context.WithValue(r.Context(), tokenKey{}, ""), originals))
 	r.pass(2 * time.Second)
 	return strings.Join(append(result.Changes, result.Problems...), "; ")
 }
@@ -112,7 +113,7 @@ func TestSlowRegistrationsDoNotHoldUpHeartbeats(t *testing.T) {
 		}
 
 		for left := 3; left >= 0; left-- {
-			if got := must(api.Copy(r.Context(), all)); len(got.Changes) != 1 || got.More != (left > 0) {
+			if got := must.Get(api.Copy(r.Context(), all)); len(got.Changes) != 1 || got.More != (left > 0) {
 				r.Fatalf("got %+v, with %d services left", got, left)
 			}
 			r.do("GET agent/health/service/id/web").is(200)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 )
 
@@ -38,7 +39,7 @@ func TestAnyAddressIsReturnedAsGiven(t *testing.T) {
 		}
 		r.do("GET catalog/node/e1").is(200, `"Address":"https://e1.example.com/"`)
 		checked := registration{Service: consuljson.Service{Name: "db", ID: "db", Address: "10.0.0.7:81", Port: 80}.With(consuljson.Check{CheckID: "c", TCP: "10.0.0.7:81"})}
-		if _, err := r.cfg.Registrar.Vet(Source, must(checked.config())); err != nil {
+		if _, err := r.cfg.Registrar.Vet(Source, must.Get(checked.config())); err != nil {
 			r.Errorf("a check of the host that the address names: %v", err)
 		}
 		for _, address := range []string{"a\nb", "0.0.0.0", "[::]", strings.Repeat("x", 2000)} {

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 )
 
@@ -121,7 +122,7 @@ func compareLookups(whole, part *rig, path string, previous answer) answer {
 	if content(previous) != content(got) {
 		return got.after(previous)
 	}
-	if must(strconv.Atoi(got.index())) < must(strconv.Atoi(previous.index())) {
+	if must.Get(strconv.Atoi(got.index())) < must.Get(strconv.Atoi(previous.index())) {
 		part.Errorf("%s: the index fell from %s to %s", path, previous.index(), got.index())
 	}
 	return got

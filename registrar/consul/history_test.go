@@ -11,15 +11,16 @@ import (
 	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/internal/testutil/golden"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // populate makes the given number of unrelated writes, then writes one instance and one key.
 func (r *rig) populate(m *membertest.Member, others int, value string) {
 	c := m.Client(r.T)
 	for range others {
-		must(c.Put(r.Context(), "/other", nil))
+		must.Get(c.Put(r.Context(), "/other", nil))
 	}
-	must(c.Put(r.Context(), "app/a", []byte(value)))
+	must.Get(c.Put(r.Context(), "app/a", []byte(value)))
 	golden.Write(r.T, c, "inst "+value+"/a 10.0.0.1:80")
 	golden.Write(r.T, c, "inst web/a 10.0.0.1:80 tags="+value)
 }

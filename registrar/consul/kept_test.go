@@ -10,11 +10,12 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/registry/kept"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
 func TestDisplacedInstanceLeavesTheLookupsThatItsReplacementMatches(t *testing.T) {
-	listener := must(net.Listen("tcp", "127.0.0.1:0"))
+	listener := must.Get(net.Listen("tcp", "127.0.0.1:0"))
 	t.Cleanup(func() { listener.Close() })
 	old := discovery.Instance{
 		NS: "default", Svc: "db", ID: "old", Node: "h8", Tags: []string{"primary", "v1"},
@@ -35,11 +36,11 @@ func TestDisplacedInstanceLeavesTheLookupsThatItsReplacementMatches(t *testing.T
 		// Only the readers of a cluster on loopback probe loopback addresses.
 		const local = "127.0.0.1:1"
 		r.network.Set(local, r.member)
-		client := must(sdk.Open(r.Context(), sdk.Config{Endpoints: []string{local}, Dial: r.network.Dial}))
+		client := must.Get(sdk.Open(r.Context(), sdk.Config{Endpoints: []string{local}, Dial: r.network.Dial}))
 		r.Cleanup(func() { client.Close() })
 		r.cfg.Client = client
 
-		must(r.direct.Put(r.Context(), kept.Key(old.Ref()), record.Encode()))
+		must.Get(r.direct.Put(r.Context(), kept.Key(old.Ref()), record.Encode()))
 		for _, scope := range []catalog.Scope{r.follow, catalog.FollowUsed} {
 			r.stop()
 			r.follow, r.probe = scope, catalog.ProbeAll

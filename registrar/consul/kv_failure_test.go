@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -59,7 +60,7 @@ func (r *rig) useFaultyMember() *faultyMember {
 	pb.RegisterKVServer(server, m)
 	go func() { _ = server.Serve(listener) }()
 	r.Cleanup(server.Stop)
-	client := must(sdk.Open(r.Context(), sdk.Config{
+	client := must.Get(sdk.Open(r.Context(), sdk.Config{
 		Endpoints: []string{memberAddress},
 		Dial:      func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) },
 	}))

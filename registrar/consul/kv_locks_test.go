@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -18,7 +19,9 @@ const (
 
 // putSession stores a session, which is marked as ending unless live is set.
 func (r *rig) putSession(id string, live bool) {
-	must(r.direct.Put(r.Context(), keyspace.ConsulSessions+id, consulstate.Encode(consulstate.Session{Ending: !live})))
+	must.Get(r.direct.Put(
+		r.Context(), keyspace.ConsulSessions+id, consulstate.Encode(consulstate.Session{Ending: !live}),
+	))
 }
 
 func TestAcquireAndRelease(t *testing.T) {
@@ -44,8 +47,8 @@ func TestAcquireAndRelease(t *testing.T) {
 		r.do("PUT kv/a?acquire="+sessionB).is(200, "=true")
 		r.do("PUT kv/a 3").is(200, "=true")
 		r.do("GET kv/a").is(200, `"LockIndex":2`, sessionB)
-		must(r.direct.Delete(r.Context(), "a"))
-		must(r.direct.Put(r.Context(), "a", nil))
+		must.Get(r.direct.Delete(r.Context(), "a"))
+		must.Get(r.direct.Put(r.Context(), "a", nil))
 		r.do("GET kv/a").is(200, `"LockIndex":0`, "!Session")
 		r.do("PUT kv/a?acquire="+sessionA).is(200, "=true")
 
@@ -61,13 +64,15 @@ func TestADelayedOrUnreadableLockIsNotFree(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.putSession(sessionA, true)
 		r.do("PUT kv/a").is(200)
-		created := must(r.direct.Get(r.Context(), "a")).KVs[0].CreateRevision
-		must(r.direct.Put(r.Context(), keyspace.ConsulLocks+"a", consulstate.Encode(consulstate.Lock{Index: 1, Create: created, Delayed: true})))
+		created := must.Get(r.direct.Get(r.Context(), "a")).KVs[0].CreateRevision
+		must.Get(r.direct.Put(r.Context(), keyspace.ConsulLocks+"a", consulstate.Encode(consulstate.Lock{
+			Index: 1, Create: created, Delayed: true,
+		})))
 		r.txn(keyOp{Verb: verbDelete, Key: "a"}, keyOp{Verb: verbSet, Key: "a"}).is(200, `"LockIndex":0`)
 		r.do("PUT kv/a?acquire="+sessionA).is(200, "=false")
 		r.txn(keyOp{Verb: verbDelete, Key: "a"}, keyOp{Verb: verbLock, Key: "a", Session: sessionA}).is(409, "due to lock delay")
 
-		must(r.direct.Put(r.Context(), keyspace.ConsulLocks+"a", []byte(`{"v":2}`)))
+		must.Get(r.direct.Put(r.Context(), keyspace.ConsulLocks+"a", []byte(`{"v":2}`)))
 		r.do("PUT kv/a?acquire="+sessionA).is(500, "format version 2")
 		r.do("GET kv/a").is(500, keyspace.ConsulLocks+"a")
 		r.do("PUT kv/a 1").is(200, "=true")
@@ -79,7 +84,7 @@ func TestAnUnreadableLockDoesNotFailAListing(t *testing.T) {
 		r.do("PUT kv/a").is(200)
 		r.do("PUT kv/b").is(200)
 		for _, key := range []string{"b", "missing"} {
-			must(r.direct.Put(r.Context(), keyspace.ConsulLocks+key, []byte(`{"v":2}`)))
+			must.Get(r.direct.Put(r.Context(), keyspace.ConsulLocks+key, []byte(`{"v":2}`)))
 		}
 		r.do("GET kv/?recurse").is(200, `"Key":"a"`, consulstate.UnknownHolder, "!missing")
 		r.txn(keyOp{Verb: verbGetTree, Key: "b"}).is(200, consulstate.UnknownHolder, "!missing")
@@ -98,10 +103,10 @@ func TestWritingTheSameValueChangesNothing(t *testing.T) {
 		r.do("PUT kv/a 1").is(200, "=true")
 		r.woken(q).is(200, `"Flags":0`)
 
-		lease := must(r.direct.Grant(r.Context(), time.Minute))
-		must(r.direct.Put(r.Context(), "a", []byte("1"), sdk.WithLease(lease.ID)))
+		lease := must.Get(r.direct.Grant(r.Context(), time.Minute))
+		must.Get(r.direct.Put(r.Context(), "a", []byte("1"), sdk.WithLease(lease.ID)))
 		r.do("PUT kv/a 1").is(200, "=true")
-		if kv := must(r.direct.Get(r.Context(), "a")).KVs[0]; kv.Lease != 0 {
+		if kv := must.Get(r.direct.Get(r.Context(), "a")).KVs[0]; kv.Lease != 0 {
 			r.Error("the key would still expire")
 		}
 	})
@@ -115,7 +120,9 @@ func TestTheIndexOfAPrefixChangesOnlyWithItsKeys(t *testing.T) {
 		for i, path := range []string{"kv/app/?recurse&", "kv/app/?keys&", "kv/none?"} {
 			first := r.do("GET " + path)
 			r.do("PUT kv/other " + strconv.Itoa(i)).is(200)
-			must(0, r.direct.Compact(r.Context(), must(r.direct.Put(r.Context(), "another", nil)).Header.Revision))
+			must.Get(0, r.direct.Compact(
+				r.Context(), must.Get(r.direct.Put(r.Context(), "another", nil)).Header.Revision,
+			))
 			if index := r.do("GET " + path).index(); index != first.index() {
 				r.Errorf("%s: the index went from %s to %s", path, first.index(), index)
 			}
@@ -139,7 +146,7 @@ func TestTheIndexOfAMissingKeyNeverGoesBack(t *testing.T) {
 		// The key comes and goes without being read. A query from the index of its write notices.
 		r.do("PUT kv/a 2").is(200)
 		r.do("DELETE kv/a").is(200)
-		woken := r.do("GET kv/a?index=" + strconv.Itoa(must(strconv.Atoi(absent.index()))+1))
+		woken := r.do("GET kv/a?index=" + strconv.Itoa(must.Get(strconv.Atoi(absent.index()))+1))
 		woken.after(absent)
 		if index := r.do("GET kv/a").index(); index != woken.index() {
 			r.Errorf("the index went from %s to %s", woken.index(), index)

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/limit/fairshare"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -45,17 +46,17 @@ func TestListingsHaveOnlyWhatTheCallerMayRead(t *testing.T) {
 
 		before := r.do("GET kv/config/?keys")
 		all, none := r.watch("kv/config/?keys&"), r.watch("kv/config/shopfloor/?keys&wait=10s&")
-		must(root.Put(r.Context(), "config/shopfloor/secret", nil))
+		must.Get(root.Put(r.Context(), "config/shopfloor/secret", nil))
 		r.blocked(all, none)
 		if r.do("GET kv/config/?keys").index() != before.index() {
 			r.Error("a hidden write has changed the index")
 		}
-		must(root.Delete(r.Context(), "config/tax/", sdk.WithPrefix()))
+		must.Get(root.Delete(r.Context(), "config/tax/", sdk.WithPrefix()))
 		r.woken(all).is(200, `=["config/shop/limit"]`).after(before)
 		(<-none).is(404)
 
 		before = r.do("GET kv/config/?keys")
-		must(root.Put(r.Context(), "other", nil))
+		must.Get(root.Put(r.Context(), "other", nil))
 		membertest.Grant(r.T, root, "shop", authpb.Permission_READ, "config/drop/")
 		r.immediately("GET kv/config/?keys&index="+before.index()).is(200, "config/drop/box").after(before)
 	})
@@ -87,12 +88,12 @@ func TestADeletionRaisesTheIndexHoweverShortTheWait(t *testing.T) {
 			before[path] = r.do("GET " + path).is(200)
 		}
 		r.do("DELETE kv/a/b")
-		must(r.direct.Delete(r.Context(), keyspace.ConsulSessions+session))
+		must.Get(r.direct.Delete(r.Context(), keyspace.ConsulSessions+session))
 		// With a wait that has already passed, no watch can report the deletion.
 		a := r.api.Load()
 		for _, k := range []keyRange{{"a/b", false}, {"a/", true}} {
-			index := must(strconv.ParseInt(before["kv/a/?recurse&"].index(), 10, 64))
-			if l := must(a.awaitListing(r.Context(), k, false, blocking{index: index})); l.index <= index {
+			index := must.Get(strconv.ParseInt(before["kv/a/?recurse&"].index(), 10, 64))
+			if l := must.Get(a.awaitListing(r.Context(), k, false, blocking{index: index})); l.index <= index {
 				r.Errorf("%v: index %d after the deletion; want more than %d", k, l.index, index)
 			}
 		}

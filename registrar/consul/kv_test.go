@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -46,7 +47,7 @@ func TestConditionalAndRecursiveDeletes(t *testing.T) {
 		r.do("DELETE kv/a?recurse").is(200)
 		r.do("GET kv/?keys").is(200, `=["-c","b"]`)
 		r.do("GET kv/a?keys").is(404)
-		if left := must(r.direct.Get(r.Context(), flagsPrefix, sdk.WithPrefix())); len(left.KVs) != 1 {
+		if left := must.Get(r.direct.Get(r.Context(), flagsPrefix, sdk.WithPrefix())); len(left.KVs) != 1 {
 			r.Errorf("flags of deleted keys are left: %v", left.KVs)
 		}
 		r.do("GET kv/b?ns=shop").is(400, "namespaces")

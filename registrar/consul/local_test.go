@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func TestARegistrationReadsBackAsGiven(t *testing.T) {
@@ -77,7 +78,7 @@ func TestChangingTextsOfReportsCostFewWritesAndWakeNobody(t *testing.T) {
 		r.do(`PUT agent/service/register {"Name":"web","Check":{"TTL":"1h","OutputMaxSize":5}}`).is(200)
 		r.do("PUT agent/check/pass/service:web?note=0123456789").is(200)
 		r.do("GET health/checks/web").is(200, `"01234 ... (captured 5 of 10 bytes)"`)
-		query, before := r.watch("health/service/web?wait=10m&"), must(r.cfg.Revision(r.Context()))
+		query, before := r.watch("health/service/web?wait=10m&"), must.Get(r.cfg.Revision(r.Context()))
 		for i := range 10 {
 			r.do(fmt.Sprint("PUT agent/check/pass/service:web?note=n", i)).is(200)
 			r.pass(3 * time.Second)
@@ -86,7 +87,7 @@ func TestChangingTextsOfReportsCostFewWritesAndWakeNobody(t *testing.T) {
 		r.pass(5 * time.Minute)
 		r.do("GET health/checks/web").is(200, `"n9"`)
 		r.blocked(query)
-		if writes := must(r.cfg.Revision(r.Context())) - before; writes > 2 {
+		if writes := must.Get(r.cfg.Revision(r.Context())) - before; writes > 2 {
 			r.Errorf("10 texts caused %d writes", writes)
 		}
 		r.do("PUT agent/check/warn/service:web").is(200)
@@ -175,7 +176,9 @@ func TestAServiceCannotPoseAsItsNodesHealth(t *testing.T) {
 func TestACheckDoesNotShowAnothersOutput(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.write(`inst web/a 10.0.0.1:80 {"consul":{"v":1,"checks":{"x":{"type":"tcp"},"y":{"type":"tcp"}}}}`)
-		must(r.direct.Put(r.Context(), "/muster/v1/health/default/web/a", []byte(`{"status":"CRITICAL","checks":{"x":"CRITICAL","y":"CRITICAL"},"reason":"x: refused"}`)))
+		must.Get(r.direct.Put(r.Context(), "/muster/v1/health/default/web/a", []byte(
+			`{"status":"CRITICAL","checks":{"x":"CRITICAL","y":"CRITICAL"},"reason":"x: refused"}`,
+		)))
 		r.pass(time.Second)
 		body := r.do("GET health/checks/web").is(200, `"Output":"refused"`).Body.String()
 		if strings.Count(body, "refused") != 1 {

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry/consulnode"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -36,14 +37,14 @@ func inBothScopes(t *testing.T, test func(*rig)) {
 func (r *rig) storedStatus(svc, id string) discovery.Status {
 	r.Helper()
 	ref := discovery.Ref{NS: "default", Svc: svc, ID: id}
-	rec := must(discovery.NewRegistry(discovery.RegistryConfig{Store: r.direct}).Fetch(r.Context(), ref))[ref]
+	rec := must.Get(discovery.NewRegistry(discovery.RegistryConfig{Store: r.direct}).Fetch(r.Context(), ref))[ref]
 	if rec.Rev == 0 {
 		r.Fatalf("%s is not stored", ref)
 	}
 	return discovery.Effective(&rec.Instance, rec.Health, nil, false)
 }
 
-func (r *rig) storeRevision() int64 { return must(r.direct.Get(r.Context(), "a")).Header.Revision }
+func (r *rig) storeRevision() int64 { return must.Get(r.direct.Get(r.Context(), "a")).Header.Revision }
 
 func TestNodeCheckCountsForAllServices(t *testing.T) {
 	inBothScopes(t, func(r *rig) {
@@ -145,7 +146,9 @@ func TestNodeMaintenanceIsTheHostsMaintenance(t *testing.T) {
 		r.do("PUT agent/check/deregister/_node_maintenance").is(200)
 		r.do("GET health/service/web?passing").is(200, `"ID":"web"`, "!maintenance")
 
-		must(discovery.SetNodeOverride(r.Context(), r.direct, "h1", discovery.Override{Admin: discovery.AdminDrain}, time.Hour))
+		must.Get(discovery.SetNodeOverride(
+			r.Context(), r.direct, "h1", discovery.Override{Admin: discovery.AdminDrain}, time.Hour,
+		))
 		r.do("PUT agent/maintenance?enable=false").is(200)
 		r.do("GET health/service/web?passing").is(200, "=[]") // the operator's drain goes on
 
@@ -159,7 +162,7 @@ func TestNodeMaintenanceIsTheHostsMaintenance(t *testing.T) {
 		r.pass(31 * time.Minute)
 		r.do("PUT agent/maintenance?enable=false").is(200)
 		r.do("GET agent/checks").is(200, "!_node_maintenance")
-		if left := must(r.direct.Get(r.Context(), discovery.NodeOverrideKey("h1"))).KVs; len(left) > 0 {
+		if left := must.Get(r.direct.Get(r.Context(), discovery.NodeOverrideKey("h1"))).KVs; len(left) > 0 {
 			r.Errorf("the override remains: %s", left[0].Value)
 		}
 	})
@@ -225,7 +228,7 @@ func TestExternalServicesAreStoredWithoutALease(t *testing.T) {
 		if status := r.storedStatus("db", id); status != discovery.StatusCritical {
 			r.Errorf("with a critical node check, the service is %v", status)
 		}
-		snap := must(r.cfg.Catalog.Require(r.Context(), catalog.NodeTopic("", discovery.Label("ext.1"))))
+		snap := must.Get(r.cfg.Catalog.Require(r.Context(), catalog.NodeTopic("", discovery.Label("ext.1"))))
 		for check, want := range map[string]string{"up": "CRITICAL true", "Ping": "PASSING true", "serfHealth": "CRITICAL false", "service": "CRITICAL false"} {
 			if status, exists := consulnode.CheckStatus(snap, "Ext.1", check); fmt.Sprint(status, exists) != want {
 				r.Errorf("check %s: got %v %v, want %s", check, status, exists, want)
@@ -241,7 +244,7 @@ func TestExternalServicesAreStoredWithoutALease(t *testing.T) {
 		r.do("GET catalog/node/ext.1").is(200, `"api":`, "!pg", "!lan_ipv4")
 		r.do(deregister+"}").is(200, "=true")
 		r.do(deregister+"}").is(200, "=true")
-		if left := must(r.direct.Get(r.Context(), discovery.Prefix, sdk.WithPrefix())).KVs; len(left) > 0 {
+		if left := must.Get(r.direct.Get(r.Context(), discovery.Prefix, sdk.WithPrefix())).KVs; len(left) > 0 {
 			r.Errorf("keys remain: %v", left)
 		}
 	})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -79,7 +80,7 @@ func TestUnrestoredRegistrationWaitsUntilItIsValidOrRemoved(t *testing.T) {
 		r.api.Swap(nil).Close()
 		r.noError(r.cfg.Registrar.Set(Source, nil))
 		r.noError(r.cfg.Registrar.Set("files", []registrar.ServiceConfig{{Name: "db"}, {Name: "job"}, {Name: "web"}}))
-		r.api.Store(must(Open(r.Context(), r.cfg)))
+		r.api.Store(must.Get(Open(r.Context(), r.cfg)))
 		r.wantProblems("default/db", "default/job", "default/web")
 
 		r.do("PUT agent/service/deregister/db", tokenHeader, "web").is(403)
@@ -88,7 +89,8 @@ func TestUnrestoredRegistrationWaitsUntilItIsValidOrRemoved(t *testing.T) {
 		r.wantProblems("default/db", "default/job", "default/web")
 		repair()
 		r.do("PUT agent/service/deregister/db").is(200)
-		if saved := string(must(os.ReadFile(r.cfg.File))); strings.Contains(saved, "default/db") || !strings.Contains(saved, "default/web") {
+		if saved := string(must.Get(os.ReadFile(r.cfg.File))); strings.Contains(saved, "default/db") ||
+			!strings.Contains(saved, "default/web") {
 			r.Errorf("saved %s", saved)
 		}
 

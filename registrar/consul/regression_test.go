@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // These tests guard against known bugs of Consul and of other implementations of its API.
@@ -61,7 +62,9 @@ func TestWatchersShareOneEncodingAndLimitIsReported(t *testing.T) {
 		for range cap(done) {
 			(<-done).is(200, "=2")
 		}
-		unzipped := must(io.ReadAll(must(gzip.NewReader(r.do("GET health/service/web", "Accept-Encoding", "gzip").Body))))
+		unzipped := must.Get(io.ReadAll(
+			must.Get(gzip.NewReader(r.do("GET health/service/web", "Accept-Encoding", "gzip").Body)),
+		))
 		r.do("GET health/service/web").is(200, "="+string(unzipped))
 		if len(api.indexes.waiting) > 0 {
 			r.Errorf("left waiting: %v", api.indexes.waiting)
@@ -153,7 +156,8 @@ func TestWaitTimeoutKeepsIndexAndForeignIndexReturnsImmediately(t *testing.T) {
 			}
 			for _, foreign := range []string{"-1", "999999"} {
 				began = time.Now()
-				if got := must(strconv.Atoi(r.do("GET " + path + "index=" + foreign).index())); got < 1 || got > 100 || time.Since(began) > time.Second {
+				if got := must.Get(strconv.Atoi(r.do("GET " + path + "index=" + foreign).index())); got < 1 ||
+					got > 100 || time.Since(began) > time.Second {
 					r.Errorf("%s from %s: index %d after %v", path, foreign, got, time.Since(began))
 				}
 			}

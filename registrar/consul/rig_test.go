@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/followtest"
 	"github.com/musterhq/muster/internal/testutil/golden"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -46,19 +47,12 @@ type rig struct {
 
 type tokenKey struct{}
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
 func inBubble(t *testing.T, test func(*rig)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := &rig{T: t, dir: t.TempDir()}
 		r.connect(followtest.Open(t).Member)
-		client := must(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{memberAddress}, Dial: r.network.Dial}))
+		client := must.Get(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{memberAddress}, Dial: r.network.Dial}))
 		defer client.Close()
 		r.cfg = Config{
 			Client: client, MayRead: r.permit, MayWrite: r.permit, File: filepath.Join(r.dir, "services"), MaxStale: time.Minute,
@@ -109,7 +103,7 @@ func (r *rig) permit(ctx context.Context, key string) error {
 }
 
 func (r *rig) start() {
-	r.cfg.Catalog = must(catalog.Open(r.Context(), catalog.Config{
+	r.cfg.Catalog = must.Get(catalog.Open(r.Context(), catalog.Config{
 		Client: r.cfg.Client, MaxAge: r.cfg.MaxStale, Follow: r.follow, Probe: r.probe,
 		OnChange: func(ch catalog.Change) {
 			if a := r.api.Load(); a != nil {
@@ -120,13 +114,13 @@ func (r *rig) start() {
 	if !r.noLinks {
 		r.cfg.Catalog.FollowLinks()
 	}
-	r.cfg.Registrar = must(registrar.Open(r.Context(), registrar.Config{
+	r.cfg.Registrar = must.Get(registrar.Open(r.Context(), registrar.Config{
 		Node: registrar.NodeConfig{Name: "h1", Addr: "127.0.0.1"}, Lease: registrar.LeaseConfig{File: filepath.Join(r.dir, "lease")},
 	}, registrar.Options{Store: registrar.NewStore(r.cfg.Client), Probe: func(_ context.Context, c discovery.Check) probe.Result {
 		r.Errorf("%s would have been probed", c.Target)
 		return probe.Result{}
 	}}))
-	r.api.Store(must(Open(r.Context(), r.cfg)))
+	r.api.Store(must.Get(Open(r.Context(), r.cfg)))
 	r.pass(time.Second)
 }
 
@@ -207,7 +201,7 @@ func (a answer) current() answer {
 // after checks that the response's index is higher than the index of an earlier response.
 func (a answer) after(earlier answer) answer {
 	a.rig.Helper()
-	if now, _ := strconv.Atoi(a.index()); now <= must(strconv.Atoi(earlier.index())) {
+	if now, _ := strconv.Atoi(a.index()); now <= must.Get(strconv.Atoi(earlier.index())) {
 		a.rig.Errorf("%s: index %q does not follow %s", a.line, a.index(), earlier.index())
 	}
 	return a

@@ -3,6 +3,8 @@ package consul
 import (
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func TestUncleanPathsFindWhatTheyName(t *testing.T) {
@@ -45,11 +47,11 @@ func TestTheAgentDescribesItself(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		cfg := r.cfg.Registrar.Config()
 		cfg.Node.Addr = "cidr:127.0.0.0/8"
-		must(0, r.cfg.Registrar.Reload(cfg))
+		must.Get(0, r.cfg.Registrar.Reload(cfg))
 		r.do("GET agent/self").is(200, `"Addr":"127.0.0.1"`, `"Stats":{"build":`)
 
 		cfg.Node.Addr = "iface:absent"
-		must(0, r.cfg.Registrar.Reload(cfg))
+		must.Get(0, r.cfg.Registrar.Reload(cfg))
 		r.do("GET agent/self").is(500, "no address found")
 		r.write(`key node/h1 {"v":1,"addr":"10.0.0.1"}`)
 		r.pass(time.Second)

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/limit/fairshare"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -21,7 +22,7 @@ import (
 
 func (r *rig) recordHost(node string, a hostrecord.Address) {
 	a.Addr = "10.0.0.1"
-	must(r.direct.Put(r.Context(), hostrecord.AddressKey(node), hostrecord.Encode(a)))
+	must.Get(r.direct.Put(r.Context(), hostrecord.AddressKey(node), hostrecord.Encode(a)))
 }
 
 func (r *rig) createSession(body string) string {
@@ -75,7 +76,7 @@ func TestAUserHasALimitedNumberOfSessions(t *testing.T) {
 		for n := consulstate.MaxUserSessions - 1; n > 0; n-- {
 			puts = append(puts, sdk.OpPut(keyspace.ConsulSessions+keyspace.NewSessionID("a"), consulstate.Encode(consulstate.Session{})))
 			if n%100 == 1 {
-				must(r.direct.Txn(r.Context(), sdk.Txn{Then: puts}))
+				must.Get(r.direct.Txn(r.Context(), sdk.Txn{Then: puts}))
 				puts = nil
 			}
 		}
@@ -138,8 +139,8 @@ func TestProvisionalFailureRefusesNewSessions(t *testing.T) {
 		in.Normalize()
 		report := func(status discovery.Status, provisional ...string) {
 			health := discovery.Health{Status: status, Checks: map[string]discovery.Status{"service": status}, Provisional: provisional}
-			must(r.direct.Put(r.Context(), in.Ref().InstanceKey(), in.Encode()))
-			must(r.direct.Put(r.Context(), in.Ref().HealthKey(), health.Encode()))
+			must.Get(r.direct.Put(r.Context(), in.Ref().InstanceKey(), in.Encode()))
+			must.Get(r.direct.Put(r.Context(), in.Ref().HealthKey(), health.Encode()))
 			r.pass(time.Second)
 		}
 		for _, in.State = range []discovery.State{discovery.StateStarting, discovery.StateUp} {
@@ -178,14 +179,14 @@ func TestSessionQueriesKeepTheirIndexUntilAChange(t *testing.T) {
 		id := r.createSession(`{"Checks":[]}`)
 		for _, path := range []string{"session/list", "session/node/h1", "session/info/" + id} {
 			first := r.do("GET " + path)
-			must(r.direct.Put(r.Context(), "unrelated", nil))
+			must.Get(r.direct.Put(r.Context(), "unrelated", nil))
 			began := time.Now()
 			if again := r.do("GET "+path+"?wait=16s&index="+first.index()).is(200, id); again.index() != first.index() || time.Since(began) < 15*time.Second {
 				t.Errorf("%s: index %s became %s after %v", path, first.index(), again.index(), time.Since(began))
 			}
 		}
 		before := r.do("GET session/list")
-		must(r.direct.Delete(r.Context(), keyspace.ConsulSessions+id))
+		must.Get(r.direct.Delete(r.Context(), keyspace.ConsulSessions+id))
 		r.do("GET session/list?index="+before.index()).is(200, "=[]").after(before)
 		list := r.watch("session/list?")
 		id = r.createSession(`{"Checks":[]}`)
@@ -201,7 +202,7 @@ func TestDestroyWaitsForTheLeader(t *testing.T) {
 		r.blocked(destroyed)
 		r.do("GET session/info/"+id).is(200, "=[]")
 		r.do("PUT session/renew/" + id).is(404)
-		must(r.direct.Delete(r.Context(), keyspace.ConsulSessions+id))
+		must.Get(r.direct.Delete(r.Context(), keyspace.ConsulSessions+id))
 		r.woken(destroyed).is(200, "=true")
 		if n := r.member.View().Leases.Len(); n != 0 {
 			t.Errorf("%d leases remain", n)

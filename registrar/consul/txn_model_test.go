@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // keyModel is a sequential model of Consul's keys, with the differences that Muster documents.
@@ -125,7 +127,7 @@ func TestTransactionsMatchTheModel(t *testing.T) {
 		toggle(sessionA)
 		toggle(sessionB)
 		var rev int64
-		noteRevision := func() { rev = must(r.direct.Get(r.Context(), "a")).Header.Revision }
+		noteRevision := func() { rev = must.Get(r.direct.Get(r.Context(), "a")).Header.Revision }
 		check := func(ops []keyOp) {
 			noteRevision()
 			got := r.txn(ops...)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func txnBody(ops ...keyOp) string {
@@ -20,7 +21,7 @@ func txnBody(ops ...keyOp) string {
 	for _, op := range ops {
 		elements = append(elements, map[string]keyOp{"KV": op})
 	}
-	return string(must(json.Marshal(elements)))
+	return string(must.Get(json.Marshal(elements)))
 }
 
 func (r *rig) txn(ops ...keyOp) answer { return r.do("PUT txn " + txnBody(ops...)) }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar"
 )
 
@@ -22,9 +23,9 @@ func TestConsulsDirectoryLoadsWithItsSettings(t *testing.T) {
 		h.write("a-check.hcl", `check { name = "up" service_id = "Web_1" ttl = "5s" token = "check-secret" }`)
 		const all = "db:2/0 web:1/1"
 		h.keeps(all, "")
-		h.must(h.dir.Check())
+		must.Do(h, h.dir.Check())
 		state, err := os.ReadFile(filepath.Join(h.state, "dir"))
-		h.must(err)
+		must.Do(h, err)
 		saved := string(state)
 		for _, file := range h.dir.state.Load() {
 			saved += string(file.Data)
@@ -66,7 +67,7 @@ func TestNodeChecksFromFiles(t *testing.T) {
 		want("Memory:ttl ssh:tcp", "")
 		h.write("node.hcl", `check { id = "ssh" http = "no url" }`)
 		want("Memory:ttl ssh:tcp", "node.hcl")
-		h.must(os.Chmod(filepath.Join(h.files, "node.hcl"), 0o666))
+		must.Do(h, os.Chmod(filepath.Join(h.files, "node.hcl"), 0o666))
 		h.write("node.hcl", `check { id = "ssh" args = ["true"] interval = "10s" }`)
 		want("Memory:ttl ssh:tcp", "exec: not allowed")
 		h.write("node.hcl", "")
@@ -103,18 +104,18 @@ func TestRestartKeepsWhichSourceHasANodeCheck(t *testing.T) {
 		h.write("node.hcl", file)
 		checks := []registrar.NodeCheckConfig{h.reg.NodeChecks()[0].NodeCheckConfig}
 		h.write("node.hcl", "")
-		h.must(h.reg.SetNodeChecks("other", checks))
+		must.Do(h, h.reg.SetNodeChecks("other", checks))
 		h.write("node.hcl", file)
 		h.has("", "already defined")
 
 		h.restart()
-		h.must(h.reg.SetNodeChecks("other", checks))
-		h.must(h.reg.Set("other", nil))
+		must.Do(h, h.reg.SetNodeChecks("other", checks))
+		must.Do(h, h.reg.Set("other", nil))
 		h.dir.Reload()
 		h.has("", "already defined")
 
 		before := h.dir.conflictStamp()
-		h.must(h.reg.SetNodeChecks("other", nil))
+		must.Do(h, h.reg.SetNodeChecks("other", nil))
 		if h.dir.conflictStamp() == before {
 			h.Error("the directory does not notice that the conflict has ended")
 		}

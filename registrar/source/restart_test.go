@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -44,13 +45,6 @@ func onHost(t *testing.T, test func(*host)) {
 	})
 }
 
-func (h *host) must(err error) {
-	h.Helper()
-	if err != nil {
-		h.Fatal(err)
-	}
-}
-
 func (h *host) restart() {
 	h.stop()
 	var err error
@@ -60,7 +54,7 @@ func (h *host) restart() {
 			return probe.Result{Status: discovery.StatusCritical}
 		},
 	})
-	h.must(err)
+	must.Do(h, err)
 	log, permit := slog.New(slog.DiscardHandler), func(context.Context, string) error {
 		if h.denied {
 			return sdk.ErrPermissionDenied
@@ -69,9 +63,12 @@ func (h *host) restart() {
 	}
 	h.dir = ResumeDir(h.files, filepath.Join(h.state, "dir"), h.reg, log)
 	h.api, err = OpenAPI(APIConfig{Registrar: h.reg, Logger: log, File: filepath.Join(h.state, "api"), MayRead: permit, MayWrite: permit})
-	h.must(err)
+	must.Do(h, err)
 	h.mux = http.NewServeMux()
-	h.must(h.api.Mount(func(pattern string, handler http.Handler) error { h.mux.Handle(pattern, handler); return nil }))
+	must.Do(h, h.api.Mount(func(pattern string, handler http.Handler) error {
+		h.mux.Handle(pattern, handler)
+		return nil
+	}))
 	ctx, cancel := context.WithCancel(h.Context())
 	go h.api.Run(ctx)
 	h.stop = func() { cancel(); synctest.Wait(); h.reg.Abandon() }
@@ -81,9 +78,9 @@ func (h *host) restart() {
 func (h *host) write(name, text string) {
 	path := filepath.Join(h.files, name)
 	if text == "" {
-		h.must(os.Remove(path))
+		must.Do(h, os.Remove(path))
 	} else {
-		h.must(os.WriteFile(path, []byte(text), 0o600))
+		must.Do(h, os.WriteFile(path, []byte(text), 0o600))
 	}
 	h.dir.Reload()
 }
@@ -176,8 +173,10 @@ func TestCheckInAnotherFileRunsOrHoldsItsServiceBack(t *testing.T) {
 
 		h.write("c.json", "")
 		path := filepath.Join(h.files, "c.json")
-		h.must(os.WriteFile(path, []byte(`{"check": {"name": "up", "service_id": "web", "args": ["true"]}}`), 0o600))
-		h.must(os.Chmod(path, 0o666))
+		must.Do(h, os.WriteFile(
+			path, []byte(`{"check": {"name": "up", "service_id": "web", "args": ["true"]}}`), 0o600,
+		))
+		must.Do(h, os.Chmod(path, 0o666))
 		h.dir.Reload()
 		h.keeps("db:2/0 job:3/0", "commands may only come")
 	})
@@ -185,7 +184,9 @@ func TestCheckInAnotherFileRunsOrHoldsItsServiceBack(t *testing.T) {
 
 func TestDamagedAPIFileKeepsItsGoodEntries(t *testing.T) {
 	onHost(t, func(h *host) {
-		h.must(os.WriteFile(filepath.Join(h.state, "api"), []byte(`{"version":1,"services":{"db":7,"web":"{ports: {http: 1}}","z":"{po`), 0o600))
+		must.Do(h, os.WriteFile(filepath.Join(h.state, "api"), []byte(
+			`{"version":1,"services":{"db":7,"web":"{ports: {http: 1}}","z":"{po`,
+		), 0o600))
 		h.restart()
 		h.keeps("web:1/0", "api.damaged")
 	})
@@ -204,7 +205,7 @@ func TestInvalidSavedServiceIsKeptUntilItIsValidOrDeleted(t *testing.T) {
 		h.denied = false
 		h.request(204, "DELETE", "db", "")
 		h.keeps("job:2/0", `"web" was not restored`)
-		h.must(h.reg.Reload(registrar.Config{Node: registrar.NodeConfig{Name: "h1", Addr: "192.0.2.7"}}))
+		must.Do(h, h.reg.Reload(registrar.Config{Node: registrar.NodeConfig{Name: "h1", Addr: "192.0.2.7"}}))
 		<-time.After(sweepEvery + time.Second)
 		h.has("job:2/0 web:1/1", "")
 	})
@@ -246,8 +247,10 @@ func TestCheckHoldsBackAServiceOfAnotherSource(t *testing.T) {
 func TestRestartGivesAFileTheInstanceThatLeftTheConfiguration(t *testing.T) {
 	onHost(t, func(h *host) {
 		services, err := parseYAML([]byte("{name: web, ports: {http: 1}}"))
-		h.must(err)
-		h.must(h.reg.Reload(registrar.Config{Node: registrar.NodeConfig{Name: "h1", Addr: h.addr}, Services: services}))
+		must.Do(h, err)
+		must.Do(h, h.reg.Reload(registrar.Config{
+			Node: registrar.NodeConfig{Name: "h1", Addr: h.addr}, Services: services,
+		}))
 		h.write("web.yaml", "{name: web, ports: {http: 2}}")
 		h.has("web:1/0", "already defined")
 		h.restart()
@@ -294,7 +297,7 @@ func TestRestartWithAnotherPathToTheDirectoryKeepsItsState(t *testing.T) {
 		h.write("a.yaml", "{name: web, ports: {http: 3}}")
 		h.write("db.yaml", "nme: db")
 		moved := filepath.Join(h.TempDir(), "moved")
-		h.must(os.Rename(h.files, moved))
+		must.Do(h, os.Rename(h.files, moved))
 		h.files = moved
 		h.keeps("db:1/0 web:2/0", "nme")
 	})

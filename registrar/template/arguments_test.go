@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 	"github.com/musterhq/muster/internal/testutil/golden"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -95,7 +96,7 @@ func TestOneReadableSpellingOfAKeyIsEnough(t *testing.T) {
 
 func TestPairsHaveFlagsAndLocks(t *testing.T) {
 	inBubble(t, `{{range ls "app"}}{{.Flags}},{{.Session}},{{.LockIndex}} {{end}}`, func(r *rig) {
-		must(r.client.Txn(r.Context(), sdk.Txn{Then: []sdk.Op{
+		must.Get(r.client.Txn(r.Context(), sdk.Txn{Then: []sdk.Op{
 			sdk.OpPut("app/a", nil), sdk.OpPut("app/b", nil), sdk.OpPut(keyspace.ConsulFlags+"app/a", []byte("7")),
 			sdk.OpPut(keyspace.ConsulLocks+"app/a", consulstate.Encode(consulstate.Lock{Session: "s", Index: 2})),
 		}}))
@@ -154,7 +155,7 @@ func TestHelpersReturnWhatConsulTemplateReturns(t *testing.T) {
 		`{{slice (hmacSHA256Hex "what do ya want for nothing?" "Jefe") 0 16}}`: "5bdcc146bf60754e", // RFC 4231
 	} {
 		var got strings.Builder
-		if err := must(parse("t", text)).Execute(&got, nil); err != nil || got.String() != want {
+		if err := must.Get(parse("t", text)).Execute(&got, nil); err != nil || got.String() != want {
 			t.Errorf("%s: got %q, %v; want %q", text, got.String(), err, want)
 		}
 	}

@@ -16,10 +16,11 @@ import (
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
-func (r *rig) write(path, text string) { must(0, os.WriteFile(path, []byte(text), 0o600)) }
+func (r *rig) write(path, text string) { must.Get(0, os.WriteFile(path, []byte(text), 0o600)) }
 
 func (r *rig) statePath() string {
 	return loadState(r.dir, r.file.Dest, r.renderer.Load().cfg.Logger).file.Path
@@ -52,7 +53,7 @@ func TestAForbiddenKeyStopsNeitherServicesNorOtherFiles(t *testing.T) {
 		r.register("web1", 0, up)
 		r.start()
 		other := File{Contents: listWeb, Dest: r.file.Dest + "2"}
-		must(0, r.renderer.Load().Set(r.Context(), []File{r.file, other}))
+		must.Get(0, r.renderer.Load().Set(r.Context(), []File{r.file, other}))
 		r.expect("", "failed")
 		if s := r.renderer.Load().Status(); !strings.Contains(s[0].Reason, `may not read "app/a"`) || s[1].State != stateCurrent {
 			r.Fatal(s)
@@ -62,7 +63,7 @@ func TestAForbiddenKeyStopsNeitherServicesNorOtherFiles(t *testing.T) {
 		r.expect("1[web1]", "current")
 
 		revoke := &pb.AuthRoleRevokePermissionRequest{Role: "agent", Key: []byte("app/"), RangeEnd: []byte(sdk.PrefixEnd("app/"))}
-		must(pb.NewAuthClient(r.client.Conn()).RoleRevokePermission(r.Context(), revoke))
+		must.Get(pb.NewAuthClient(r.client.Conn()).RoleRevokePermission(r.Context(), revoke))
 		r.put("app/a", "2")
 		r.register("web2", 0, up)
 		r.expect("1[web1web2]", `stale: the agent's user may not read "app/a"`)
@@ -96,7 +97,7 @@ func TestABrokenSourceAffectsOnlyItsOwnFile(t *testing.T) {
 				r.expect("[web1]", "failed: source: ") // rendered from the previous template
 
 				r.stop()
-				r.renderer.Store(must(New(Config{Catalog: r.catalog, Client: r.client, StateDir: r.dir})))
+				r.renderer.Store(must.Get(New(Config{Catalog: r.catalog, Client: r.client, StateDir: r.dir})))
 				update()
 				r.expect("[web1]", "failed: source: ")
 				if s := r.renderer.Load().Status()[1]; s.State != stateCurrent {
@@ -113,8 +114,8 @@ func TestABrokenSourceAffectsOnlyItsOwnFile(t *testing.T) {
 
 func TestACommandIsNeverRunForATemplateThatOthersMayWrite(t *testing.T) {
 	source := filepath.Join(t.TempDir(), "in")
-	must(0, os.WriteFile(source, []byte("x"), 0o600))
-	must(0, os.Chmod(source, 0o666))
+	must.Get(0, os.WriteFile(source, []byte("x"), 0o600))
+	must.Get(0, os.Chmod(source, 0o666))
 	for _, f := range []File{{Command: Command{"true"}}, {Check: Command{"cat", pathMark}}} {
 		f.Source, f.Dest = source, "out"
 		if err := Validate([]File{f}); err == nil || !strings.Contains(err.Error(), "root alone") {
@@ -136,21 +137,21 @@ func TestADamagedStateIsReplacedAndTheReloadRepeated(t *testing.T) {
 			r.write(path, damaged)
 			r.start()
 			r.expect("[web1]", "current")
-			if kept := must(os.ReadFile(path + ".damaged")); string(kept) != damaged {
+			if kept := must.Get(os.ReadFile(path + ".damaged")); string(kept) != damaged {
 				r.Errorf("set aside %q, want %q", kept, damaged)
 			}
 		}
 		r.start()
 		r.expect("[web1]", "current")
-		if got := must(os.ReadFile(log)); string(got) != "...." {
+		if got := must.Get(os.ReadFile(log)); string(got) != "...." {
 			r.Errorf("reloads: %q", got)
 		}
 
-		must(0, os.Remove(path))
-		must(0, os.Mkdir(path, 0o700))
+		must.Get(0, os.Remove(path))
+		must.Get(0, os.Mkdir(path, 0o700))
 		r.register("web2", 0, up)
 		r.expect("[web1web2]", "failed: the output file was updated, but the template's state could not be saved")
-		must(0, os.Remove(path))
+		must.Get(0, os.Remove(path))
 		<-time.After(staleRecheck)
 		r.expect("[web1web2]", "current")
 	})
@@ -226,15 +227,15 @@ func TestAnEditedFileIsRepairedAndALinkIsNotReplaced(t *testing.T) {
 		<-time.After(recheck)
 		r.expect("good", "current")
 
-		must(0, os.Rename(r.file.Dest, r.file.Dest+"2"))
-		must(0, os.Symlink(r.file.Dest+"2", r.file.Dest))
+		must.Get(0, os.Rename(r.file.Dest, r.file.Dest+"2"))
+		must.Get(0, os.Symlink(r.file.Dest+"2", r.file.Dest))
 		r.file.Contents = "new"
 		r.start()
 		r.expect("good", "failed: "+r.file.Dest+" is not a regular file")
 		r.file.Dest = filepath.Join(r.dir, "missing", "out")
 		r.start()
 		r.expect("", "failed: cannot write the file")
-		must(0, os.Mkdir(filepath.Dir(r.file.Dest), 0o700))
+		must.Get(0, os.Mkdir(filepath.Dir(r.file.Dest), 0o700))
 		<-time.After(staleRecheck)
 		r.expect("new", "current")
 	})
@@ -250,10 +251,10 @@ func TestAnOutdatedRegistryRendersOnlyAMissingFile(t *testing.T) {
 		r.write(r.file.Dest, "edited")
 		r.start()
 		r.expect("edited", "waiting: the cluster is unreachable")
-		must(0, os.Remove(r.file.Dest))
+		must.Get(0, os.Remove(r.file.Dest))
 		r.expect("[web1]", "waiting: the cluster is unreachable")
 
-		must(0, os.Remove(r.file.Dest))
+		must.Get(0, os.Remove(r.file.Dest))
 		r.openCatalog()
 		r.start()
 		r.expect("", "waiting: the registry has not been read yet")
@@ -317,7 +318,7 @@ func TestAnUnknownOwnerOrInvalidContentsAffectOnlyTheirOwnFile(t *testing.T) {
 						r.Error(s)
 					}
 					r.stop()
-					r.renderer.Store(must(New(Config{Catalog: r.catalog, Client: r.client, StateDir: r.dir})))
+					r.renderer.Store(must.Get(New(Config{Catalog: r.catalog, Client: r.client, StateDir: r.dir})))
 				}
 			})
 		})

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
@@ -37,9 +38,9 @@ const agentID, readerID = 61001, 61002
 func asAgent(t *testing.T, groups []int, f func()) {
 	t.Helper()
 	onOwnThread(t, func() {
-		must(0, unix.Setgroups(groups))
-		must(0, unix.Setfsgid(agentID))
-		must(0, unix.Setfsuid(agentID))
+		must.Get(0, unix.Setgroups(groups))
+		must.Get(0, unix.Setfsgid(agentID))
+		must.Get(0, unix.Setfsuid(agentID))
 		f()
 	})
 }
@@ -50,11 +51,11 @@ func existingFile(t *testing.T, own ids, mode fs.FileMode) string {
 	prereq.Root(t)
 	dir := t.TempDir()
 	dest := filepath.Join(dir, "out")
-	must(0, os.Chmod(filepath.Dir(dir), 0o755))
-	must(0, os.Chown(dir, agentID, agentID))
-	must(0, os.WriteFile(dest, []byte("old content"), mode))
-	must(0, os.Chown(dest, own.UID, own.GID))
-	must(0, os.Chmod(dest, mode))
+	must.Get(0, os.Chmod(filepath.Dir(dir), 0o755))
+	must.Get(0, os.Chown(dir, agentID, agentID))
+	must.Get(0, os.WriteFile(dest, []byte("old content"), mode))
+	must.Get(0, os.Chown(dest, own.UID, own.GID))
+	must.Get(0, os.Chmod(dest, mode))
 	return dest
 }
 
@@ -63,16 +64,16 @@ func installAsAgent(t *testing.T, dest, content string, groups ...int) (lost *ow
 	t.Helper()
 	var logged bytes.Buffer
 	cfg := &Config{StateDir: filepath.Dir(dest), Logger: slog.New(slog.NewTextHandler(&logged, nil))}
-	w := newWorker(cfg, must(prepare(File{Contents: "x", Dest: dest})), nil)
+	w := newWorker(cfg, must.Get(prepare(File{Contents: "x", Dest: dest})), nil)
 	asAgent(t, groups, func() {
-		old := must(os.Lstat(dest))
+		old := must.Get(os.Lstat(dest))
 		if _, err := w.install(t.Context(), []byte(content), nil, func() {}); err != nil {
 			t.Error(err)
 		}
 		w.noteOwner(old)
 	})
 	w.state.save()
-	if got := string(must(os.ReadFile(dest))); got != content {
+	if got := string(must.Get(os.ReadFile(dest))); got != content {
 		t.Errorf("got %q, want %q", got, content)
 	}
 	return w.state.LostOwner, logged.String()
@@ -97,7 +98,7 @@ func TestAnUnprivilegedAgentKeepsTheOwnerOrSaysSo(t *testing.T) {
 	} {
 		dest := existingFile(t, c.before, c.mode)
 		lost, log := installAsAgent(t, dest, "new", c.groups...)
-		info := must(os.Stat(dest))
+		info := must.Get(os.Stat(dest))
 		if idsOf(info) != c.after || info.Mode() != c.mode || (lost != nil) != c.listed || strings.Contains(log, "owner and group") != c.logged {
 			t.Errorf("%s: owner %v, mode %v, state %v, log %q", name, idsOf(info), info.Mode(), lost, log)
 		}
@@ -110,7 +111,7 @@ func TestAnOwnerThatReadsThroughTheGroupIsNotLockedOut(t *testing.T) {
 	if err != nil {
 		prereq.Missing(t, "no user nobody", "add that user")
 	}
-	uid, gid := must(strconv.Atoi(u.Uid)), must(strconv.Atoi(u.Gid))
+	uid, gid := must.Get(strconv.Atoi(u.Uid)), must.Get(strconv.Atoi(u.Gid))
 	if lost, _ := installAsAgent(t, existingFile(t, ids{uid, gid}, 0o640), "new", gid); lost != nil {
 		t.Errorf("a member of the group: %v", lost.problem())
 	}
@@ -128,7 +129,8 @@ func TestALostGroupIsReportedUntilItIsRestored(t *testing.T) {
 			t.Fatalf("%s: the state has %v", content, lost)
 		}
 	}
-	if lost, _ := installAsAgent(t, dest, "2", readerID); lost != nil || idsOf(must(os.Stat(dest))).GID != readerID {
+	if lost, _ := installAsAgent(t, dest, "2", readerID); lost != nil ||
+		idsOf(must.Get(os.Stat(dest))).GID != readerID {
 		t.Errorf("the group was not restored: %v", lost)
 	}
 }
@@ -136,7 +138,7 @@ func TestALostGroupIsReportedUntilItIsRestored(t *testing.T) {
 func TestAFileInAReadOnlyDirectoryIsOverwritten(t *testing.T) {
 	t.Parallel()
 	dest := existingFile(t, ids{agentID, agentID}, 0o644)
-	must(0, os.Chown(filepath.Dir(dest), 0, 0))
+	must.Get(0, os.Chown(filepath.Dir(dest), 0, 0))
 	installAsAgent(t, dest, "new")
 }
 
@@ -151,10 +153,10 @@ func TestABindMountedDestinationIsOverwritten(t *testing.T) {
 		if refused != nil {
 			return
 		}
-		must(0, unix.Mount(source, dest, "", unix.MS_BIND, ""))
+		must.Get(0, unix.Mount(source, dest, "", unix.MS_BIND, ""))
 		// Detach the mount, because a process that another test is starting may have the file open.
-		defer func() { must(0, unix.Unmount(dest, unix.MNT_DETACH)) }()
-		j, calls := must(prepare(File{Contents: "x", Dest: dest})), 0
+		defer func() { must.Get(0, unix.Unmount(dest, unix.MNT_DETACH)) }()
+		j, calls := must.Get(prepare(File{Contents: "x", Dest: dest})), 0
 		if changed, err := j.install(t.Context(), []byte("new"), nil, func() { calls++ }); !changed || err != nil || calls != 1 {
 			t.Errorf("changed %v, error %v, %d calls", changed, err, calls)
 		}
@@ -162,7 +164,8 @@ func TestABindMountedDestinationIsOverwritten(t *testing.T) {
 	if refused != nil {
 		prereq.Missing(t, "no mounts", prereq.AsRoot)
 	}
-	if got := string(must(os.ReadFile(source))); got != "new" || len(must(os.ReadDir(filepath.Dir(dest)))) != 1 {
+	if got := string(must.Get(os.ReadFile(source))); got != "new" ||
+		len(must.Get(os.ReadDir(filepath.Dir(dest)))) != 1 {
 		t.Errorf("the mounted file has %q, or a temporary file is left", got)
 	}
 }
@@ -170,16 +173,19 @@ func TestABindMountedDestinationIsOverwritten(t *testing.T) {
 func TestInPlaceKeepsTheInodeAndRunsTheCheck(t *testing.T) {
 	t.Parallel()
 	dest := filepath.Join(t.TempDir(), "out")
-	j := must(prepare(File{Contents: "x", Dest: dest, InPlace: true, Check: Command{"grep", "-q", "good", pathMark}}))
-	must(j.install(t.Context(), []byte("good"), nil, func() {}))
-	first := must(os.Stat(dest))
+	j := must.Get(prepare(File{
+		Contents: "x", Dest: dest, InPlace: true, Check: Command{"grep", "-q", "good", pathMark},
+	}))
+	must.Get(j.install(t.Context(), []byte("good"), nil, func() {}))
+	first := must.Get(os.Stat(dest))
 	for _, c := range [][2]string{{"good and longer", "good and longer"}, {"bad", "good and longer"}, {"good", "good"}} {
 		_, err := j.install(t.Context(), []byte(c[0]), nil, func() {})
-		if got := string(must(os.ReadFile(dest))); got != c[1] || (err == nil) != (c[0] == c[1]) || !os.SameFile(first, must(os.Stat(dest))) {
+		if got := string(must.Get(os.ReadFile(dest))); got != c[1] || (err == nil) != (c[0] == c[1]) ||
+			!os.SameFile(first, must.Get(os.Stat(dest))) {
 			t.Errorf("%s: got %q, %v", c[0], got, err)
 		}
 	}
-	if files := must(os.ReadDir(filepath.Dir(dest))); len(files) != 1 {
+	if files := must.Get(os.ReadDir(filepath.Dir(dest))); len(files) != 1 {
 		t.Errorf("the directory has %v", files)
 	}
 }

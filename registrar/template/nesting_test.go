@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"text/template"
+
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func TestCyclicAndDeepValuesAreRefused(t *testing.T) {
@@ -27,7 +29,7 @@ func TestCyclicAndDeepValuesAreRefused(t *testing.T) {
 	} {
 		pad := scratch{}
 		funcs := template.FuncMap{"scratch": func() scratch { return pad }}
-		if err := must(parse("t", maps+text)).Funcs(funcs).Execute(io.Discard, nil); !errors.Is(err, want) {
+		if err := must.Get(parse("t", maps+text)).Funcs(funcs).Execute(io.Discard, nil); !errors.Is(err, want) {
 			t.Errorf("%.80s: got %v, want %v", text, err, want)
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/client/rollout"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 const readA = `{{config "a"}}`
@@ -66,7 +67,7 @@ func (r *rig) publish(key, value string) func(failure string) {
 // expectReport checks whether the only reader of "a" uses the stored value, and its error.
 func (r *rig) expectReport(current bool, failure string) {
 	r.Helper()
-	s := must(rollout.Read(r.Context(), r.client, "a"))
+	s := must.Get(rollout.Read(r.Context(), r.client, "a"))
 	if len(s.Readers) != 1 {
 		r.Fatalf("got the readers %v, want one", s.Readers)
 	}
@@ -98,7 +99,7 @@ func TestRenderingCheckAndCommandJudgeAnOffer(t *testing.T) {
 				r.publish("a", c.value)(c.failure)
 				r.expect(c.file, "current")
 				r.expectReport(true, "")
-				if state := string(must(os.ReadFile(r.statePath()))); strings.Contains(state, "committed") {
+				if state := string(must.Get(os.ReadFile(r.statePath()))); strings.Contains(state, "committed") {
 					r.Errorf("the saved file outlives the offer: %s", state)
 				}
 
@@ -111,8 +112,8 @@ func TestRenderingCheckAndCommandJudgeAnOffer(t *testing.T) {
 }
 
 func TestEventsDuringAnOffer(t *testing.T) {
-	abort := func(r *rig) { must(rollout.Abort(r.Context(), r.client, "a", rollout.Options{})) }
-	set := func(r *rig, files ...File) { must(0, r.renderer.Load().Set(r.Context(), files)) }
+	abort := func(r *rig) { must.Get(rollout.Abort(r.Context(), r.client, "a", rollout.Options{})) }
+	set := func(r *rig, files ...File) { must.Get(0, r.renderer.Load().Set(r.Context(), files)) }
 	superseded := rollout.ErrSuperseded.Error()
 
 	for name, c := range map[string]struct {
@@ -167,7 +168,7 @@ func TestAFileThatIsCutOffKeepsItsOffer(t *testing.T) {
 		r.expect("old", "current")
 		wait := r.publish("a", "new")
 		r.expect("new", "current")
-		if mode := must(os.Stat(r.statePath())).Mode(); mode != 0o600 {
+		if mode := must.Get(os.Stat(r.statePath())).Mode(); mode != 0o600 {
 			r.Errorf("the saved file has the mode %v", mode)
 		}
 
@@ -203,7 +204,7 @@ func TestACrashAtAnyStepOfAnOfferIsUndoneWithoutTheCluster(t *testing.T) {
 				r.start()
 				r.expect("old", "waiting")
 				r.expectLoads(c.loads)
-				if mode := must(os.Stat(r.file.Dest)).Mode(); mode != 0o600 {
+				if mode := must.Get(os.Stat(r.file.Dest)).Mode(); mode != 0o600 {
 					r.Errorf("the mode became %v", mode)
 				}
 			})
@@ -216,7 +217,7 @@ func TestAnOfferIsRefusedIfTheFileCannotBeSaved(t *testing.T) {
 		r.start()
 		r.expect("old", "current")
 		path := r.statePath()
-		must(0, errors.Join(os.Remove(path), os.Mkdir(path, 0o700)))
+		must.Get(0, errors.Join(os.Remove(path), os.Mkdir(path, 0o700)))
 
 		r.publish("a", "new")("cannot save")
 		r.expectLoads("old")
@@ -247,7 +248,7 @@ func TestAFailingStoredValueIsReportedAndAnOfferRepairsIt(t *testing.T) {
 
 func TestOnlyARunningTemplateWithConfigIsAReader(t *testing.T) {
 	withSetting(t, `{{if keyExists "on"}}{{config "a"}}{{else}}{{key "a"}}{{end}}`, func(r *rig) {
-		must(0, Validate([]File{{Contents: readA, Dest: filepath.Join(r.dir, "validated")}}))
+		must.Get(0, Validate([]File{{Contents: readA, Dest: filepath.Join(r.dir, "validated")}}))
 		r.start()
 		r.expect("old", "current")
 		r.publish("a", "new")(rollout.ErrNoReaders.Error())
@@ -256,7 +257,7 @@ func TestOnlyARunningTemplateWithConfigIsAReader(t *testing.T) {
 		r.expect("old", "current")
 		r.expectReport(true, "")
 
-		must(r.client.Delete(r.Context(), "on"))
+		must.Get(r.client.Delete(r.Context(), "on"))
 		r.expect("old", "current")
 		r.publish("a", "new")(rollout.ErrNoReaders.Error())
 	})
@@ -290,7 +291,7 @@ func TestAReturnIsReportedOnlyAfterItsCommandHasSucceeded(t *testing.T) {
 		r.expect("old", "failed")
 		r.expectReport(false, "command failed")
 
-		must(0, os.Remove(down))
+		must.Get(0, os.Remove(down))
 		<-time.After(recheck)
 		r.expect("old", "current")
 		r.expectReport(true, "")
@@ -318,7 +319,7 @@ func TestAReportStatesTheTemplatesLongestWait(t *testing.T) {
 		r.file.Wait.Min = time.Minute
 		r.start()
 		r.expect("old", "current")
-		if s := must(rollout.Read(r.Context(), r.client, "a")); len(s.Readers) != 1 || s.Readers[0].Wait != 240 {
+		if s := must.Get(rollout.Read(r.Context(), r.client, "a")); len(s.Readers) != 1 || s.Readers[0].Wait != 240 {
 			r.Errorf("got the readers %#v, want one that waits for 240 s", s.Readers)
 		}
 	})

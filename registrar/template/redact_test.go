@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -39,7 +40,7 @@ func TestErrorsDoNotQuoteValues(t *testing.T) {
 
 func TestACommandsOutputDoesNotQuoteValues(t *testing.T) {
 	read := map[span][]sdk.KV{{}: {{Value: []byte(`{"password": "hunter2"}`)}, {Value: []byte("s3cr3t-token\n")}, {Value: []byte("on")}}}
-	r := redactor{must(parse("", `listen {{key "a"}}`)), read, []byte("listen aHVudGVyMg==")}
+	r := redactor{must.Get(parse("", `listen {{key "a"}}`)), read, []byte("listen aHVudGVyMg==")}
 	got := r.commandOutput(`listen: unknown "hunter2". on line 3: url/x_s3cr3t-token/x aHVudGVyMg==`)
 	if want := `listen: unknown "[value]". on line 3: url/[value]/x [value]==`; got != want {
 		t.Errorf("got %s, want %s", got, want)

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/golden"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/registrytest"
 )
 
@@ -57,7 +58,7 @@ func TestLocalBackendsAreFollowedWhateverHappensToAReplica(t *testing.T) {
 		r.heard(0)
 		r.expect("[web2][web8web9]", "current")
 
-		must(linkstate.Forget(r.Context(), r.client, "eu"))
+		must.Get(linkstate.Forget(r.Context(), r.client, "eu"))
 		r.register("web3", 0, up)
 		r.expect("[web2web3][web8web9]", "stale: unknown data centre")
 		r.file.OnEmpty = "render"
@@ -119,7 +120,7 @@ func TestFailoverIsFollowedOnRequest(t *testing.T) {
 		r.start()
 		r.expect("[][web1][]", "current")
 		r.file.Failover = true
-		must(0, r.renderer.Load().Set(r.Context(), []File{r.file}))
+		must.Get(0, r.renderer.Load().Set(r.Context(), []File{r.file}))
 		r.expect("[web9eu][web1][]", "current")
 		r.register("web1", 0, up)
 		r.expect("[web1][web1][web1]", "current")
@@ -135,7 +136,7 @@ func TestFailoverIsFollowedOnRequest(t *testing.T) {
 		r.expect("[][web1][]", "stale: cannot fail over web")
 
 		r.openCatalog()
-		must(0, os.Remove(r.file.Dest))
+		must.Get(0, os.Remove(r.file.Dest))
 		r.start()
 		r.expect("", "waiting: no usable replica")
 	})

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/testutil/followtest"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/registrytest"
 	"github.com/musterhq/muster/registrar"
@@ -57,25 +58,23 @@ func (r *rig) openCatalog() {
 		r.stop()
 		r.catalog.Close()
 	}
-	r.catalog = must(catalog.Open(r.Context(), catalog.Config{Client: r.reader, MaxAge: time.Hour, Follow: r.follow, OnChange: func(ch catalog.Change) {
-		if running := r.renderer.Load(); running != nil {
-			running.Changed(ch)
-		}
-	}}))
-}
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
+	r.catalog = must.Get(catalog.Open(r.Context(), catalog.Config{
+		Client: r.reader, MaxAge: time.Hour, Follow: r.follow,
+		OnChange: func(ch catalog.Change) {
+			if running := r.renderer.Load(); running != nil {
+				running.Changed(ch)
+			}
+		},
+	}))
 }
 
 func (r *rig) start() {
 	r.stop()
 	synctest.Wait()
-	r.renderer.Store(must(New(Config{Catalog: r.catalog, Client: r.reader, Node: "h1", Registrar: r.host, StateDir: r.dir})))
-	must(0, r.renderer.Load().Set(r.Context(), []File{r.file}))
+	r.renderer.Store(must.Get(New(Config{
+		Catalog: r.catalog, Client: r.reader, Node: "h1", Registrar: r.host, StateDir: r.dir,
+	})))
+	must.Get(0, r.renderer.Load().Set(r.Context(), []File{r.file}))
 }
 
 func (r *rig) stop() {
@@ -85,7 +84,7 @@ func (r *rig) stop() {
 }
 
 func (r *rig) put(key, value string) int64 {
-	return must(r.client.Put(r.Context(), key, []byte(value))).Header.Revision
+	return must.Get(r.client.Put(r.Context(), key, []byte(value))).Header.Revision
 }
 
 func refOf(id string) discovery.Ref { return discovery.Ref{NS: "default", Svc: id[:len(id)-1], ID: id} }
@@ -96,12 +95,12 @@ func (r *rig) register(id string, lease int64, state discovery.State, tags ...st
 	key, value := registrytest.Registered(discovery.Instance{
 		NS: "default", Svc: refOf(id).Svc, ID: id, Node: "h1", State: state, Tags: tags, Endpoints: []discovery.Endpoint{{Name: "http", Addr: "10.0.0.7", Port: 80}},
 	})
-	must(r.client.Put(r.Context(), key, value, sdk.WithLease(lease)))
+	must.Get(r.client.Put(r.Context(), key, value, sdk.WithLease(lease)))
 }
 
-func (r *rig) deregister(id string) { must(r.client.Delete(r.Context(), refOf(id).InstanceKey())) }
+func (r *rig) deregister(id string) { must.Get(r.client.Delete(r.Context(), refOf(id).InstanceKey())) }
 
-func (r *rig) lease() int64 { return must(r.client.Grant(r.Context(), 10*time.Second)).ID }
+func (r *rig) lease() int64 { return must.Get(r.client.Grant(r.Context(), 10*time.Second)).ID }
 
 // expect waits three seconds and checks the content of the rendered file. It also checks that the
 // renderer's status, formatted as "state: reason", starts with the status argument.
@@ -132,7 +131,7 @@ func TestExpiredInstancesAreKeptWhileFileIsUpdated(t *testing.T) {
 		r.expect("db[db1db2]web[web1web2]", "current")
 		<-time.After(15 * time.Second)
 		r.expect("db[db2]web[web1web2]", "kept: all instances of web expired")
-		must(0, r.client.Compact(r.Context(), r.put("other", "")))
+		must.Get(0, r.client.Compact(r.Context(), r.put("other", "")))
 		r.start()
 		r.deregister("db2")
 		r.expect("web[web1web2]", "kept: all instances of web expired")
@@ -153,12 +152,12 @@ func TestOnlyDeliberateRemovalEmptiesAList(t *testing.T) {
 		"retagged":     {func(r *rig, l int64) { r.register("web1", l, up, "v3") }, "[]", "current"},
 		"shut down": {func(r *rig, l int64) {
 			r.register("web1", l, discovery.StateDraining, "v2")
-			must(0, r.client.Revoke(r.Context(), l))
+			must.Get(0, r.client.Revoke(r.Context(), l))
 		}, "[]", "current"},
 		"deregistered while the agent was down, after a compaction": {func(r *rig, _ int64) {
 			r.stop()
 			r.put("other", "")
-			must(0, r.client.Compact(r.Context(), r.put("other", "")))
+			must.Get(0, r.client.Compact(r.Context(), r.put("other", "")))
 			r.deregister("web1")
 			r.start()
 		}, "[]", "current"},
@@ -173,7 +172,7 @@ func TestOnlyDeliberateRemovalEmptiesAList(t *testing.T) {
 		"expired with on_empty render": {func(r *rig, _ int64) {
 			<-time.After(15 * time.Second)
 			r.file.OnEmpty = "render"
-			must(0, r.renderer.Load().Set(r.Context(), []File{r.file}))
+			must.Get(0, r.renderer.Load().Set(r.Context(), []File{r.file}))
 		}, "[]", "current"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -191,14 +190,14 @@ func TestOnlyDeliberateRemovalEmptiesAList(t *testing.T) {
 
 func TestFileIsUnchangedWhileInputIsUnknown(t *testing.T) {
 	inBubble(t, `{{key "a"}}`+listWeb, func(r *rig) {
-		must(0, os.WriteFile(r.file.Dest, []byte("old"), 0o600))
+		must.Get(0, os.WriteFile(r.file.Dest, []byte("old"), 0o600))
 		r.start()
 		r.expect("old", `waiting: key "a" does not exist`)
 		r.put("a", "1")
 		r.expect("old", "kept: none of the template's services")
 		r.register("web1", 0, up)
 		r.expect("1[web1]", "current")
-		if mode := must(os.Stat(r.file.Dest)).Mode(); mode != 0o600 {
+		if mode := must.Get(os.Stat(r.file.Dest)).Mode(); mode != 0o600 {
 			r.Errorf("the mode became %v", mode)
 		}
 		r.client.Close()
@@ -212,7 +211,7 @@ func TestKeysThatNameOtherKeysAreFollowed(t *testing.T) {
 		r.put("a", "1")
 		r.start()
 		r.expect("1", "current")
-		must(0, r.client.Compact(r.Context(), r.put("web1", "w")))
+		must.Get(0, r.client.Compact(r.Context(), r.put("web1", "w")))
 		r.register("web1", 0, up)
 		r.expect("w1", "current")
 		r.put("which", "b")
@@ -230,7 +229,7 @@ func TestOutputIsCheckedInstalledAndReloadedOnce(t *testing.T) {
 		r.start()
 		r.expect("good1", "failed: the output file was installed, but the template's command failed")
 		r.stop()
-		must(0, os.Mkdir(filepath.Dir(log), 0o700))
+		must.Get(0, os.Mkdir(filepath.Dir(log), 0o700))
 		r.start() // the command that failed before the restart must run again
 		r.expect("good1", "current")
 		r.put("a", "bad")
@@ -242,7 +241,8 @@ func TestOutputIsCheckedInstalledAndReloadedOnce(t *testing.T) {
 		r.expect("good3", "current")
 		r.start()
 		r.expect("good3", "current")
-		if got, left := must(os.ReadFile(log)), must(filepath.Glob(r.dir+"/.*")); string(got) != "good1good3" || len(left) > 0 {
+		got, left := must.Get(os.ReadFile(log)), must.Get(filepath.Glob(r.dir+"/.*"))
+		if string(got) != "good1good3" || len(left) > 0 {
 			r.Errorf("reloaded %q, left %v", got, left)
 		}
 	})
@@ -285,9 +285,9 @@ func TestAFileGetsItsOwnerAndKeepsIt(t *testing.T) {
 	prereq.Root(t) // to change a file's owner
 	dest := filepath.Join(t.TempDir(), "out")
 	for _, f := range []File{{Contents: "1", Dest: dest, User: "7", Group: "8", Perms: "0640"}, {Contents: "2", Dest: dest}} {
-		j := must(prepare(f))
-		changed := must(j.install(t.Context(), []byte(f.Contents), nil, func() {}))
-		info := must(os.Stat(dest))
+		j := must.Get(prepare(f))
+		changed := must.Get(j.install(t.Context(), []byte(f.Contents), nil, func() {}))
+		info := must.Get(os.Stat(dest))
 		if uid, gid := owner(info); !changed || uid != 7 || gid != 8 || info.Mode() != 0o640 {
 			t.Errorf("changed %v, owner %d:%d, mode %v", changed, uid, gid, info.Mode())
 		}
@@ -318,7 +318,9 @@ func TestTheOwnNodeIsRightWhateverItsRecordSays(t *testing.T) {
 	inBubble(t, `{{with node}}{{.Node.Address}} {{.Node.Meta.rack}}{{end}} {{(node "h1").Node.TaggedAddresses.wan}}`, func(r *rig) {
 		node := registrar.NodeConfig{Name: "h1", Addr: "10.0.0.1"}
 		node.Locality.Labels = map[string]string{"rack": "r1"}
-		r.host = must(registrar.Open(r.Context(), registrar.Config{Node: node}, registrar.Options{Store: registrar.NewStore(r.client)}))
+		r.host = must.Get(registrar.Open(
+			r.Context(), registrar.Config{Node: node}, registrar.Options{Store: registrar.NewStore(r.client)},
+		))
 		defer r.host.Abandon()
 		r.start()
 		r.expect("10.0.0.1 r1 10.0.0.1", "current")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/removal"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -20,7 +21,9 @@ func TestInstancesThatFailSecondsApartAreAllKept(t *testing.T) {
 	}
 	remove := func(id string, c removal.Cause) step {
 		return func(r *rig) {
-			must(0, discovery.NewRegistry(discovery.RegistryConfig{Store: r.client}).Deregister(removal.WithCause(r.Context(), c), 0, refOf(id)))
+			must.Get(0, discovery.NewRegistry(discovery.RegistryConfig{Store: r.client}).Deregister(
+				removal.WithCause(r.Context(), c), 0, refOf(id),
+			))
 		}
 	}
 	drain := func(id string) step { return func(r *rig) { r.register(id, 0, discovery.StateDraining) } }
@@ -31,8 +34,11 @@ func TestInstancesThatFailSecondsApartAreAllKept(t *testing.T) {
 		retire1                = remove("web1", removal.Deregistered)
 
 		restart step = (*rig).start
-		compact step = func(r *rig) { r.put("other", ""); must(0, r.client.Compact(r.Context(), r.put("other", ""))) }
-		wipe    step = func(r *rig) { must(r.client.Delete(r.Context(), discovery.Prefix, sdk.WithPrefix())) }
+		compact step = func(r *rig) {
+			r.put("other", "")
+			must.Get(0, r.client.Compact(r.Context(), r.put("other", "")))
+		}
+		wipe    step = func(r *rig) { must.Get(r.client.Delete(r.Context(), discovery.Prefix, sdk.WithPrefix())) }
 		expire1 step = func(r *rig) { r.register("web1", r.lease(), up); <-time.After(12 * time.Second) }
 	)
 	const all = "[web1web2web3]"
@@ -80,7 +86,7 @@ func TestTheLastInstancesStayThroughARebootOfTheirHost(t *testing.T) {
 	inBubble(t, listWeb, func(r *rig) {
 		boot := func(services ...registrar.ServiceConfig) {
 			cfg := registrar.Config{Node: registrar.NodeConfig{Name: "h1", Addr: "10.0.0.1"}, Services: services}
-			r.host = must(registrar.Open(r.Context(), cfg, registrar.Options{Store: registrar.NewStore(r.client)}))
+			r.host = must.Get(registrar.Open(r.Context(), cfg, registrar.Options{Store: registrar.NewStore(r.client)}))
 			r.start()
 		}
 		web := registrar.ServiceConfig{Name: "web", ID: "local", Ports: map[string]registrar.Port{"http": {Number: 80}}}
@@ -91,24 +97,24 @@ func TestTheLastInstancesStayThroughARebootOfTheirHost(t *testing.T) {
 		r.deregister("web2")
 		r.expect("[local]", "current")
 
-		must(0, r.host.Drain(r.Context()))
+		must.Get(0, r.host.Drain(r.Context()))
 		r.expect("[local]", "kept: all instances of web run on this host")
 		r.stop()
-		must(0, r.host.Close(r.Context()))
+		must.Get(0, r.host.Close(r.Context()))
 		boot() // as for a container, which starts later than the agent
 		r.expect("[local]", "kept")
-		must(0, r.host.Set("docker", []registrar.ServiceConfig{web}))
+		must.Get(0, r.host.Set("docker", []registrar.ServiceConfig{web}))
 		r.expect("[local]", "current")
 
-		must(0, r.host.Set("docker", nil))
+		must.Get(0, r.host.Set("docker", nil))
 		r.expect("[]", "current")
 
 		// The service is retired during a drain.
 		for _, end := range []func(){func() { r.host.Undrain() }, func() { r.stop(); r.host.Abandon(); boot() }} {
-			must(0, r.host.Set("docker", []registrar.ServiceConfig{web}))
+			must.Get(0, r.host.Set("docker", []registrar.ServiceConfig{web}))
 			r.expect("[local]", "current")
-			must(0, r.host.Drain(r.Context()))
-			must(0, r.host.Set("docker", nil))
+			must.Get(0, r.host.Drain(r.Context()))
+			must.Get(0, r.host.Set("docker", nil))
 			r.expect("[local]", "kept")
 			end()
 			<-time.After(bootTime + recheck)

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/testutil/golden"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -23,7 +24,7 @@ func (r *rig) startPartial() (*rig, *membertest.Network) {
 	network := new(membertest.Network)
 	network.Set("member:1", r.member)
 	p := &rig{T: r.T, member: r.member, client: r.client, dir: r.TempDir(), file: r.file, follow: catalog.FollowUsed}
-	p.reader = must(sdk.Open(r.Context(), sdk.Config{Endpoints: []string{"member:1"}, Dial: network.Dial}))
+	p.reader = must.Get(sdk.Open(r.Context(), sdk.Config{Endpoints: []string{"member:1"}, Dial: network.Dial}))
 	p.file.Dest = filepath.Join(p.dir, "out")
 	p.openCatalog()
 	p.catalog.FollowLinks()
@@ -75,7 +76,7 @@ func TestAPartialCatalogRendersLikeTheModel(t *testing.T) {
 				for range 40 {
 					whole.heard(0)
 					golden.Write(whole.T, whole.client, "sleep 3s")
-					want, status := must(os.ReadFile(whole.file.Dest)), whole.renderer.Load().Status()[0]
+					want, status := must.Get(os.ReadFile(whole.file.Dest)), whole.renderer.Load().Status()[0]
 					part.expect(string(want), status.State)
 					golden.Write(whole.T, whole.client, randomWrite(rng))
 				}
@@ -120,10 +121,10 @@ func TestUnknownIsNeverRenderedAsEmpty(t *testing.T) {
 		p.expect("[web1]", "waiting")
 
 		// A missing file is rendered from the cache, but only if the cache has what it needs.
-		must(0, os.Remove(p.file.Dest))
+		must.Get(0, os.Remove(p.file.Dest))
 		p.start()
 		p.expect("[web1]", "waiting")
-		must(0, os.Remove(p.file.Dest))
+		must.Get(0, os.Remove(p.file.Dest))
 		p.file.Contents += `[{{range service "db"}}{{.ID}}{{end}}]`
 		p.start()
 		p.expect("", "waiting")

@@ -28,16 +28,10 @@ import (
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/internal/client/cachefile"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
 )
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // crashCopy copies a cache's files as they are now, and returns the name of the copy.
 func crashCopy(t *testing.T, file string) string {
@@ -45,7 +39,7 @@ func crashCopy(t *testing.T, file string) string {
 	to := filepath.Join(t.TempDir(), "crashed")
 	for _, suffix := range []string{"", cachefile.JournalSuffix} {
 		if data, err := os.ReadFile(file + suffix); suffix == "" || !errors.Is(err, fs.ErrNotExist) {
-			must(t, errors.Join(err, os.WriteFile(to+suffix, data, 0o600)))
+			must.Do(t, errors.Join(err, os.WriteFile(to+suffix, data, 0o600)))
 		}
 	}
 	return to
@@ -83,16 +77,16 @@ func (r *rig) fill(keys int, letter string) {
 			txn.Then = append(txn.Then, sdk.OpPut(keyName(k), []byte(strings.Repeat(letter, 200))))
 		}
 		_, err := r.writer.Txn(r.Context(), txn)
-		must(r, err)
+		must.Do(r, err)
 	}
 }
 
 func (r *rig) remove(from, to int) {
 	_, err := r.writer.Delete(r.Context(), keyName(from), sdk.WithRange(keyName(to)))
-	must(r, err)
+	must.Do(r, err)
 }
 
-func (r *rig) compact() { must(r, r.writer.Compact(r.Context(), put(r.T, r.writer, "other", ""))) }
+func (r *rig) compact() { must.Do(r, r.writer.Compact(r.Context(), put(r.T, r.writer, "other", ""))) }
 
 type countingConn struct {
 	net.Conn
@@ -109,7 +103,7 @@ func (c countingConn) Read(b []byte) (int, error) {
 func (r *rig) start() *cache.Cache {
 	r.Helper()
 	if r.client != nil {
-		must(r, r.client.Close())
+		must.Do(r, r.client.Close())
 	}
 	r.received.Store(0)
 	r.client = openClient(r.T, func(ctx context.Context, addr string) (net.Conn, error) {
@@ -123,7 +117,7 @@ func (r *rig) start() *cache.Cache {
 
 func (r *rig) stored() ([]sdk.KV, int64) {
 	got, err := r.writer.Get(r.Context(), "k/", sdk.WithPrefix())
-	must(r, err)
+	must.Do(r, err)
 	return got.KVs, got.Header.Revision
 }
 
@@ -152,7 +146,7 @@ func sameKeys(a, b []sdk.KV) bool {
 
 func (r *rig) base() os.FileInfo {
 	info, err := os.Stat(r.file)
-	must(r, err)
+	must.Do(r, err)
 	return info
 }
 
@@ -237,12 +231,12 @@ func TestFileOfAnotherHistoryIsNotResumed(t *testing.T) {
 		put(r.T, r.writer, keyName(2), "newest")
 		r.start().Close()
 		head, keys, err := cachefile.ReadAny(r.file)
-		must(r, err)
+		must.Do(r, err)
 		keys[0].Value = []byte("wrong")
 		for _, history := range []uint64{0, head.History.History + 1} {
 			head.History.History = history
 			_, err = cachefile.Write(r.file, head, slices.Values(keys))
-			must(r, err)
+			must.Do(r, err)
 			r.start().Close()
 		}
 	})
@@ -286,7 +280,7 @@ func TestBaseIsRewrittenOnlyWhenOutgrown(t *testing.T) {
 func TestLostFileIsReplaced(t *testing.T) {
 	withRig(t, 2000, func(r *rig) {
 		obstacle := filepath.Join(r.file+".tmp", "obstacle")
-		must(r, os.MkdirAll(obstacle, 0o700))
+		must.Do(r, os.MkdirAll(obstacle, 0o700))
 		c := r.start()
 		listed := r.received.Load()
 		pass(time.Minute)
@@ -294,11 +288,11 @@ func TestLostFileIsReplaced(t *testing.T) {
 			r.Errorf("with a failing disk: %v after %d more bytes", c.FileErrorForTest(), r.received.Load()-listed)
 		}
 		for _, path := range []string{r.file + ".tmp", r.file} {
-			must(r, os.RemoveAll(path))
+			must.Do(r, os.RemoveAll(path))
 			put(r.T, r.writer, keyName(1), path)
 			pass(20 * time.Second)
 			r.wantSaved()
-			must(r, c.FileErrorForTest())
+			must.Do(r, c.FileErrorForTest())
 		}
 	})
 }
@@ -365,7 +359,7 @@ func TestListingUnderWritesHasOneRevision(t *testing.T) {
 			client := openClient(r.T, func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) })
 			got := listedKeys{map[string]int64{}, make(chan int64, 8)}
 			f, err := cache.Follow(r.Context(), cache.Config{Client: client, Prefix: "k/", MinBackoff: time.Hour}, got)
-			must(r, err)
+			must.Do(r, err)
 			<-got.done
 			f.Close()
 			server.Stop()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/client/cachefile"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk/cache"
 )
 
@@ -20,10 +21,10 @@ func (r *rig) wantMerged() {
 
 func (r *rig) damage(path string, offset int64) {
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
-	must(r, err)
+	must.Do(r, err)
 	_, err = f.WriteAt([]byte("XXXX"), offset)
-	must(r, err)
-	must(r, f.Close())
+	must.Do(r, err)
+	must.Do(r, f.Close())
 }
 
 func TestRolledBackStoreIsNotResumed(t *testing.T) {
@@ -59,7 +60,7 @@ func TestDamagedBaseIsReplaced(t *testing.T) {
 			if silent {
 				modified, wait = base.ModTime(), 70*time.Second
 			}
-			must(r, os.Chtimes(r.file, modified, modified))
+			must.Do(r, os.Chtimes(r.file, modified, modified))
 			put(r.T, r.writer, keyName(1), "after")
 			pass(wait)
 			r.wantSaved()
@@ -92,7 +93,7 @@ func TestJournalIsMergedAtCloseAndByAge(t *testing.T) {
 		c := open(r.T, cache.Config{Client: r.writer, Prefix: "k/", File: r.file, MaxAge: 4 * time.Minute})
 		pass(5 * time.Minute)
 		saved, err := cachefile.Open(r.file)
-		must(r, err)
+		must.Do(r, err)
 		if _, at := saved.Base(); time.Since(at) > 3*time.Minute {
 			r.Errorf("the base is %v old", time.Since(at))
 		}

@@ -28,6 +28,7 @@ import (
 	"github.com/musterhq/muster/internal/files/blob"
 	"github.com/musterhq/muster/internal/keyspace/backupstatus"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk"
 )
@@ -125,13 +126,6 @@ func simulate(t *testing.T, test func(*fixture)) {
 	})
 }
 
-func (f *fixture) must(_ any, err error) {
-	f.Helper()
-	if err != nil {
-		f.Fatal(err)
-	}
-}
-
 // within waits for a condition, for at most the given simulated time.
 func (f *fixture) within(limit time.Duration, what string, condition func() bool) {
 	f.Helper()
@@ -209,7 +203,7 @@ func (f *fixture) start(options ...func(*Config)) *process {
 func (f *fixture) put(value string) int64 {
 	f.Helper()
 	r, err := f.client.Put(f.Context(), "k", []byte(value))
-	f.must(nil, err)
+	must.Do(f, err)
 	return r.Header.Revision
 }
 
@@ -222,7 +216,7 @@ func (f *fixture) catalog() *archive.Catalog {
 		return new(archive.Catalog)
 	}
 	c, err := v.Catalog(f.Context())
-	f.must(nil, err)
+	must.Do(f, err)
 	return c
 }
 
@@ -235,16 +229,16 @@ func (f *fixture) archives(limit time.Duration, revision int64) {
 		return err == nil
 	})
 	got, err := f.client.Get(f.Context(), "k", sdk.WithRev(revision))
-	f.must(nil, err)
+	must.Do(f, err)
 	f.restores(at, "", string(got.KVs[0].Value))
 }
 
 func (f *fixture) restores(at moment.Moment, timeline, want string) {
 	f.Helper()
 	v, err := f.open()
-	f.must(nil, err)
+	must.Do(f, err)
 	res, err := replay.Restore(f.Context(), v, at, replay.Options{Timeline: timeline})
-	f.must(nil, err)
+	must.Do(f, err)
 	if r, _ := res.View.KV.Get([]byte("k")); string(r.Value()) != want {
 		f.Fatalf("the archive has the value %.40q at %+v, want %.40q", r.Value(), at, want)
 	}

@@ -8,13 +8,14 @@ import (
 	"github.com/musterhq/muster/core/archive"
 	"github.com/musterhq/muster/internal/base/moment"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // hijack starts a copy of the cluster, whose runner adds the value "copy" to the first timeline.
 func (f *fixture) hijack() (write func(value string)) {
 	f.Helper()
 	clone := f.member.Clone(f.T)
-	write = func(value string) { f.must(clone.Client(f.T).Put(f.Context(), "k", []byte(value))) }
+	write = func(value string) { must.Have(clone.Client(f.T).Put(f.Context(), "k", []byte(value)))(f) }
 	write("copy")
 	before, _ := f.catalog().Timelines[0].Tip()
 	f.launch(through(&cable{member: clone}), func(cfg *Config) { cfg.Store = f.direct })
@@ -51,7 +52,7 @@ func TestForkIsLeftWithoutAConflict(t *testing.T) {
 				if r := f.record(); !r.IsShared(time.Now()) || !strings.Contains(r.Sharing, timelines[0].Name) || r.HasLoss(time.Now()) {
 					f.Errorf("record %+v", r)
 				}
-				f.must(nil, f.verify())
+				must.Do(f, f.verify())
 			})
 		})
 	}

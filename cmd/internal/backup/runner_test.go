@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/keyspace/backupstatus"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -49,7 +50,7 @@ func TestIdleClusterUploadsAndWritesNothing(t *testing.T) {
 
 		// The record learns of a verification made elsewhere, and that write starts no segment.
 		verified := f.record().Verified
-		f.must(nil, f.verify())
+		must.Do(f, f.verify())
 		f.within(30*time.Second, "the record has the verification", func() bool { return f.record().Verified.After(verified) })
 		time.Sleep(2 * DefaultInterval)
 		if got := f.store.puts.Load() - puts; got != 0 || p.metric("lag_seconds") != 0 || p.metric("failures_total")+standby.metric("failures_total") != 0 {
@@ -110,22 +111,22 @@ func TestStandbyReplacesAFailingRunner(t *testing.T) {
 func TestFullClusterIsBackedUpWithoutTheLock(t *testing.T) {
 	simulate(t, func(f *fixture) {
 		revision := f.put("before")
-		f.must(f.client.Put(f.Context(), "other", nil))
+		must.Have(f.client.Put(f.Context(), "other", nil))(f)
 		alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: f.member.View().Members[0].ID}
 		maintenance := pb.NewMaintenanceClient(f.client.Conn())
-		f.must(maintenance.Alarm(f.Context(), alarm))
+		must.Have(maintenance.Alarm(f.Context(), alarm))(f)
 		first := f.launch()
 		f.within(10*time.Second, "the first runner has a base", func() bool { return first.logged("took a base") == 1 })
 		second := f.launch(func(cfg *Config) { cfg.Interval = 3 * time.Second })
 		f.within(10*time.Second, "both runners work", func() bool { return second.logged("resuming") == 1 })
-		f.must(f.client.Delete(f.Context(), "other"))
+		must.Have(f.client.Delete(f.Context(), "other"))(f)
 		f.archives(12*time.Second, revision+2)
 		if r := f.record(); r.Lease != 0 {
 			f.Fatalf("the full cluster accepted the record %+v", r)
 		}
 
 		alarm.Action = pb.AlarmRequest_DEACTIVATE
-		f.must(maintenance.Alarm(f.Context(), alarm))
+		must.Have(maintenance.Alarm(f.Context(), alarm))(f)
 		f.within(30*time.Second, "one runner has the lock", func() bool {
 			return f.record().Lease != 0 && first.metric("active")+second.metric("active") == 1
 		})
@@ -134,7 +135,7 @@ func TestFullClusterIsBackedUpWithoutTheLock(t *testing.T) {
 			f.Errorf("a second runner of the cluster was reported: %s", r.Sharing)
 		}
 		f.wantTimelines(1)
-		f.must(nil, f.verify())
+		must.Do(f, f.verify())
 	})
 }
 
@@ -197,7 +198,7 @@ func TestClonedClusterGetsItsOwnTimeline(t *testing.T) {
 				time.Sleep(2 * reviewInterval)
 
 				f.put("original")
-				f.must(clone.Client(f.T).Put(f.Context(), "k", []byte("clone")))
+				must.Have(clone.Client(f.T).Put(f.Context(), "k", []byte("clone")))(f)
 				original.stop()
 				cloned.stop()
 				timelines := f.catalog().Timelines
@@ -241,7 +242,7 @@ func TestReleasedLogStartsOneTimelineAndLeavesAGap(t *testing.T) {
 		for range 4 {
 			missed = f.put(strings.Repeat("x", 600<<10))
 			f.member.Restart(f.T)
-			f.must(f.client.Get(f.Context(), "k"))
+			must.Have(f.client.Get(f.Context(), "k"))(f)
 		}
 		f.put("small")
 		f.store.fail("put", errOutage)
@@ -262,8 +263,10 @@ func TestReleasedLogStartsOneTimelineAndLeavesAGap(t *testing.T) {
 func TestRunnerNeedsOnlyTheRole(t *testing.T) {
 	simulate(t, func(f *fixture) {
 		f.client = f.member.EnableAuth(f.T, "runner", "plain")
-		f.must(nil, source.CreateRole(f.Context(), f.client.Conn()))
-		f.must(pb.NewAuthClient(f.client.Conn()).UserGrantRole(f.Context(), &pb.AuthUserGrantRoleRequest{User: "runner", Role: source.Role}))
+		must.Do(f, source.CreateRole(f.Context(), f.client.Conn()))
+		must.Have(pb.NewAuthClient(f.client.Conn()).UserGrantRole(
+			f.Context(), &pb.AuthUserGrantRoleRequest{User: "runner", Role: source.Role},
+		))(f)
 		as := func(user, password string) func(*Config) {
 			return func(cfg *Config) { cfg.Cluster.Username, cfg.Cluster.Password = user, password }
 		}

@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/files/agefile"
 	"github.com/musterhq/muster/internal/files/blob"
 	"github.com/musterhq/muster/internal/keyspace/backupstatus"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -125,7 +126,7 @@ func TestLostObjectsLeadToANewBase(t *testing.T) {
 				for _, prefix := range lost(f.catalog().Timelines[0]) {
 					objects, _ := f.direct.List(f.Context(), prefix)
 					for _, o := range objects {
-						f.must(nil, f.direct.Delete(f.Context(), o.Name))
+						must.Do(f, f.direct.Delete(f.Context(), o.Name))
 					}
 				}
 				f.within(30*time.Second, "a second base", func() bool { return p.logged("took a base") == 2 })
@@ -148,8 +149,8 @@ func TestDamageIsReportedAndLeadsToANewBase(t *testing.T) {
 		p := f.start()
 		tip, _ := f.catalog().Timelines[0].Tip()
 		intact, err := f.direct.Get(f.Context(), tip.Name())
-		f.must(nil, err)
-		f.must(nil, f.direct.Put(f.Context(), tip.Name(), strings.NewReader("junk"), 4))
+		must.Do(f, err)
+		must.Do(f, f.direct.Put(f.Context(), tip.Name(), strings.NewReader("junk"), 4))
 		for range 2 {
 			time.Sleep(time.Millisecond)
 			if f.verify() == nil {
@@ -162,8 +163,8 @@ func TestDamageIsReportedAndLeadsToANewBase(t *testing.T) {
 
 		// A verification that starts after the damage does not end the report.
 		v, err := f.open()
-		f.must(nil, err)
-		f.must(replay.Verify(f.Context(), v, replay.VerifyOptions{OnlyNewest: true}))
+		must.Do(f, err)
+		must.Have(replay.Verify(f.Context(), v, replay.VerifyOptions{OnlyNewest: true}))(f)
 		time.Sleep(reviewInterval + time.Second)
 		r := f.record()
 		if fault, _ := r.Unverified(time.Now(), backupstatus.Runner{}); fault == backupstatus.None || !strings.Contains(r.Loss, tip.Name()) {
@@ -171,7 +172,9 @@ func TestDamageIsReportedAndLeadsToANewBase(t *testing.T) {
 		}
 
 		content, err := io.ReadAll(intact)
-		f.must(nil, errors.Join(err, f.direct.Put(f.Context(), tip.Name(), bytes.NewReader(content), tip.Size), f.verify()))
+		must.Do(f, errors.Join(
+			err, f.direct.Put(f.Context(), tip.Name(), bytes.NewReader(content), tip.Size), f.verify(),
+		))
 		f.within(30*time.Second, "a repair ends it", func() bool { return f.record().Loss == "" })
 	})
 }
@@ -180,7 +183,7 @@ func TestLostManifestIsNoLossOfHistory(t *testing.T) {
 	simulate(t, func(f *fixture) {
 		p := f.start()
 		f.within(time.Second, "the record has the base", func() bool { return !f.record().FirstBackup.IsZero() })
-		f.must(nil, f.direct.Delete(f.Context(), archive.ManifestName))
+		must.Do(f, f.direct.Delete(f.Context(), archive.ManifestName))
 		time.Sleep(2 * reviewInterval)
 		if r := f.record(); r.Lease == 0 || r.Loss != "" || p.logged("backing up") != 2 {
 			f.Errorf("the record is %+v", r)
@@ -193,15 +196,15 @@ func TestDamagedBaseOfAnIdleClusterIsReplaced(t *testing.T) {
 		p := f.start()
 		for bases := 2; bases <= 3; bases++ {
 			base, _ := f.catalog().Timelines[0].NewestBase()
-			f.must(nil, f.direct.Put(f.Context(), base.Name(), strings.NewReader("junk"), 4))
+			must.Do(f, f.direct.Put(f.Context(), base.Name(), strings.NewReader("junk"), 4))
 			if f.verify() == nil {
 				f.Fatal("the verification missed the damage")
 			}
 			f.within(30*time.Second, "another base", func() bool { return p.logged("took a base") == bases })
 			f.restores(moment.Moment{}, "", "started")
 			v, err := f.open()
-			f.must(nil, err)
-			f.must(replay.Verify(f.Context(), v, replay.VerifyOptions{OnlyNewest: true}))
+			must.Do(f, err)
+			must.Have(replay.Verify(f.Context(), v, replay.VerifyOptions{OnlyNewest: true}))(f)
 			time.Sleep(time.Second)
 		}
 	})
@@ -213,8 +216,10 @@ func TestBaseThatKeepsFailingIsReported(t *testing.T) {
 		time.Sleep(time.Second) // the failed verification must be later than the first base
 		f.store.fail("put .*/base/", errOutage)
 		v, err := f.open()
-		f.must(nil, err)
-		f.must(nil, v.MarkVerified(f.Context(), archive.Verification{Timeline: f.catalog().Timelines[0].Name, Time: time.Now()}))
+		must.Do(f, err)
+		must.Do(f, v.MarkVerified(f.Context(), archive.Verification{
+			Timeline: f.catalog().Timelines[0].Name, Time: time.Now(),
+		}))
 		f.within(2*time.Minute, "the record has the failure", func() bool { return f.record().BaseReason != "" })
 		f.store.heal()
 		f.within(2*time.Minute, "the record is clear", func() bool { return f.record().BaseReason == "" })
@@ -245,7 +250,7 @@ func TestArchiveThatCannotBeOpenedIsReported(t *testing.T) {
 		for _, state := range []string{"new", "existing"} {
 			records := func() []sdk.KV {
 				r, err := f.client.Get(f.Context(), backupstatus.RecordPrefix, sdk.WithPrefix())
-				f.must(nil, err)
+				must.Do(f, err)
 				return r.KVs
 			}
 			f.store.fail("", errOutage)
@@ -279,9 +284,9 @@ func TestPlaceIncludesTheServer(t *testing.T) {
 // newKey makes the fixture read with a new key alone, and returns an option that encrypts for it.
 func (f *fixture) newKey() func(*Config) {
 	key, err := age.GenerateX25519Identity()
-	f.must(nil, err)
+	must.Do(f, err)
 	file := filepath.Join(f.TempDir(), "key")
-	f.must(nil, os.WriteFile(file, []byte(key.String()), 0o600))
+	must.Do(f, os.WriteFile(file, []byte(key.String()), 0o600))
 	f.keys = agefile.Keys{IdentityFiles: []string{file}}
 	return func(cfg *Config) { cfg.Unencrypted, cfg.Recipients = false, []string{key.Recipient().String()} }
 }
@@ -328,7 +333,7 @@ func TestDeniedDeleteIsAWarning(t *testing.T) {
 		f.store.heal()
 		f.within(2*time.Minute, "the old chain is gone", func() bool { return len(f.catalog().Timelines[0].Bases) == 1 })
 		f.archives(12*time.Second, f.put("after the prune"))
-		f.must(nil, f.verify())
+		must.Do(f, f.verify())
 	})
 }
 
@@ -338,7 +343,7 @@ func TestValidateNamesTheRemedy(t *testing.T) {
 	encrypted := f.newKey()
 	right := f.keys
 	secret, err := os.ReadFile(right.IdentityFiles[0])
-	f.must(nil, err)
+	must.Do(f, err)
 	f.newKey()
 	for want, change := range map[string]func(*Config){
 		"":                        func(c *Config) { c.Keys = right },

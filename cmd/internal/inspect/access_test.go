@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func TestWhoamiListsTheWritableRanges(t *testing.T) {
@@ -27,7 +29,7 @@ func TestWhoamiListsTheWritableRanges(t *testing.T) {
 		}
 	}
 	for key, end := range map[string]string{"a": "", "b": "c", "x": "\x00"} {
-		must(root.RoleGrantPermission(t.Context(), "ann", key, end, clientv3.PermissionType(clientv3.PermWrite)))
+		must.Get(root.RoleGrantPermission(t.Context(), "ann", key, end, clientv3.PermissionType(clientv3.PermWrite)))
 	}
 	check(ann, `[{"key":"YQ==","end":"YQA="},{"key":"Yg==","end":"Yw=="},{"key":"eA==","end":""}]`)
 }

@@ -11,12 +11,13 @@ import (
 
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/keyspace/backupstatus"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func TestBackupIsLateFromTheEndOfItsLease(t *testing.T) {
 	t.Parallel()
 	m := startMember(t)
-	session := must(concurrency.NewSession(m.Client, concurrency.WithTTL(600)))
+	session := must.Get(concurrency.NewSession(m.Client, concurrency.WithTTL(600)))
 	for id, grace := range map[string]time.Duration{"hasty": time.Nanosecond, "patient": time.Hour} {
 		if err := concurrency.NewMutex(session, backupstatus.LockName(id)).Lock(t.Context()); err != nil {
 			t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // BenchmarkMillion times the HTTP routes on a store with a million keys and 10,000 services. The
@@ -22,11 +23,13 @@ func BenchmarkMillion(b *testing.B) {
 	m := startMember(b)
 	for batch := range slices.Chunk(rand.Perm(1_000_000), 100) {
 		ref := discovery.Ref{NS: "default", Svc: fmt.Sprint("s", slices.Min(batch)), ID: "a"}
-		ops := []clientv3.Op{clientv3.OpPut(ref.InstanceKey(), record, clientv3.WithLease(must(m.Grant(b.Context(), 3600)).ID))}
+		ops := []clientv3.Op{
+			clientv3.OpPut(ref.InstanceKey(), record, clientv3.WithLease(must.Get(m.Grant(b.Context(), 3600)).ID)),
+		}
 		for _, i := range batch {
 			ops = append(ops, clientv3.OpPut(fmt.Sprintf("/app/%03d/%07d", i%100, i), record))
 		}
-		must(m.Txn(b.Context()).Then(ops...).Commit())
+		must.Get(m.Txn(b.Context()).Then(ops...).Commit())
 	}
 	for _, route := range []string{
 		"keys?prefix=/", "keys?prefix=/app/", "keys?prefix=/app/&rev=2", "keys?prefix=/app/&rev=5000", "keys?prefix=/app/050/&rev=5000",

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 type fixedCatalog struct{ snap *catalog.Snapshot }
@@ -25,7 +26,7 @@ func TestDNSShowsOnlyWhatTheCallerMayRead(t *testing.T) {
 	instances := []discovery.Instance{instance("web", "10.0.0.1"), instance("vault", "10.0.0.99"), instance("spy", "vault.svc.muster.internal")}
 	instances = append(instances, instance("guess", "none.svc.muster.internal"))
 	policy := discovery.Service{NS: "default", Name: "outside", ExternalName: "hidden.example"}
-	names := must(dnsserver.Open(t.Context(), dnsserver.Config{
+	names := must.Get(dnsserver.Open(t.Context(), dnsserver.Config{
 		Listen: "127.0.0.1:0", Source: fixedCatalog{catalog.NewSnapshot(7, instances...).WithPolicy(policy)},
 	}))
 	defer names.Close()

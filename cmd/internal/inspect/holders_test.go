@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func TestIdentitiesAndTokensWithoutRolesAreListed(t *testing.T) {
@@ -34,7 +35,7 @@ func TestIdentitiesAndTokensWithoutRolesAreListed(t *testing.T) {
 		token("a4", enroll.Member, time.Hour, enroll.Rights{}),
 		{RevokeToken: "a4"},
 	} {
-		s = must(s.ApplyChange(c.Encode(), auth.Root, 1, 1))
+		s = must.Get(s.ApplyChange(c.Encode(), auth.Root, 1, 1))
 	}
 
 	list := func(role string) string {

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/diagnosis/hosts"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func putHostOp(name string, h hostrecord.Host) clientv3.Op {
@@ -25,7 +26,7 @@ func putInstanceOp(node, svc string, lease clientv3.LeaseID) clientv3.Op {
 }
 
 func (m *member) commit(ops ...clientv3.Op) int64 {
-	return must(m.Txn(m.tb.Context()).Then(ops...).Commit()).Header.Revision
+	return must.Get(m.Txn(m.tb.Context()).Then(ops...).Commit()).Header.Revision
 }
 
 // awaitServing waits until the member's catalog has n serving instances on a host.
@@ -55,7 +56,7 @@ func (m *member) listHosts(query string) string {
 func TestHostsAreListedSearchedAndShown(t *testing.T) {
 	t.Parallel()
 	m := startMember(t)
-	lease, then := must(m.Grant(t.Context(), 3600)).ID, time.Unix(1e9, 0).UTC()
+	lease, then := must.Get(m.Grant(t.Context(), 3600)).ID, time.Unix(1e9, 0).UTC()
 	drain := discovery.Override{Admin: discovery.AdminDrain, Reason: "kernel"}
 	m.commit(
 		putHostOp("busy", hostrecord.Host{Lease: int64(lease), Addr: "10.0.0.1", Release: "v0.4.0"}), putInstanceOp("busy", "web", lease), putInstanceOp("busy", "db", lease),
@@ -103,7 +104,7 @@ func TestHostsAreListedSearchedAndShown(t *testing.T) {
 	}
 
 	root := m.as("root")
-	must(root.Revoke(t.Context(), lease))
+	must.Get(root.Revoke(t.Context(), lease))
 	expect(t, "3 [busy:lost dead:lost idle:lost]", root.listHosts("state=lost"))
 }
 
@@ -113,7 +114,7 @@ func TestHostTimeline(t *testing.T) {
 	explain := func(query string) string { return kinds(get[Explanation](m, "explain/node?name=h1"+query)) }
 	expect(t, "node.unknown | |", explain(""))
 
-	lease := must(m.Grant(t.Context(), 3600)).ID
+	lease := must.Get(m.Grant(t.Context(), 3600)).ID
 	m.commit(putInstanceOp("h1", "web", lease))
 	m.awaitServing("h1", 1)
 	expect(t, "node.instances_only node.serving | |", explain(""))
@@ -127,20 +128,20 @@ func TestHostTimeline(t *testing.T) {
 	expect(t, "node.is_up node.serving node.out_of_traffic(node.drained) | "+start+" |", explain(""))
 	expect(t, "node.past_recorded | node.first_seen node.services_added |", explain(fmt.Sprint("&rev=", first)))
 
-	must(m.Delete(t.Context(), discovery.NodeOverrideKey("h1")))
+	must.Get(m.Delete(t.Context(), discovery.NodeOverrideKey("h1")))
 	m.awaitServing("h1", 1)
-	must(m.Revoke(t.Context(), lease))
+	must.Get(m.Revoke(t.Context(), lease))
 	m.awaitServing("h1", 0)
 	expect(t, "node.lease_gone node.had_services | "+start+" node.resumed |", explain(""))
 	h.Lost = time.Now()
 	m.commit(putHostOp("h1", h))
 	expect(t, "node.is_lost(node.lost) node.had_services | node.lost | bound.limit", explain("&limit=1"))
 
-	must(m.Compact(t.Context(), m.put("other", "")))
+	must.Get(m.Compact(t.Context(), m.put("other", "")))
 	expect(t, "node.is_lost(node.lost) node.had_services | node.recorded node.lost | bound.compacted", explain(""))
 	m.put(hostrecord.HostKey("h1"), `{"v":2}`)
 	expect(t, "node.malformed(node.malformed_written) | node.malformed_written | bound.compacted", explain("&limit=1"))
-	must(m.Delete(t.Context(), hostrecord.HostKey("h1")))
+	must.Get(m.Delete(t.Context(), hostrecord.HostKey("h1")))
 	expect(t, "node.absent(node.forgotten) | node.forgotten | bound.limit", explain("&limit=1"))
 }
 
@@ -149,7 +150,7 @@ func TestHostTimeline(t *testing.T) {
 func BenchmarkHosts(b *testing.B) {
 	m := startMember(b)
 	for i := range 10_000 {
-		name, lease := fmt.Sprintf("host-%05d", i), must(m.Grant(b.Context(), 3600)).ID
+		name, lease := fmt.Sprintf("host-%05d", i), must.Get(m.Grant(b.Context(), 3600)).ID
 		h := hostrecord.Host{Lease: int64(lease), Addr: fmt.Sprintf("10.0.%d.%d", i/250, i%250), Release: "v0.4.0", Process: name, Started: time.Now()}
 		var ops []clientv3.Op
 		for j := range 17 {

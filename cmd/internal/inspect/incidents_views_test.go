@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry/linkstate"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -75,7 +76,7 @@ func (f *incidentFixture) expect(want string, prefixes ...string) string {
 	if strings.Join(got, ", ") != want {
 		f.Errorf("a reader of %q got %q, want %q", prefixes, got, want)
 	}
-	return string(must(json.Marshal(page)))
+	return string(must.Get(json.Marshal(page)))
 }
 
 const (
@@ -134,7 +135,7 @@ func TestTeamSeesItsShareOfALostHost(t *testing.T) {
 
 func TestOperatorSeesIncidentsOfHostsAndTheCluster(t *testing.T) {
 	readable := func(purpose string) []string {
-		r := must(settings.Purpose{For: purpose}.Expand("role"))
+		r := must.Get(settings.Purpose{For: purpose}.Expand("role"))
 		return slices.Concat(r.Read, r.Write)
 	}
 	f := newIncidentFixture(t)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/moment"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/recipes/queue"
@@ -48,12 +49,12 @@ func TestFoldersListOnlyReadableKeys(t *testing.T) {
 		newest = root.put(key, "v")
 		_, err := ann.Get(t.Context(), key)
 		allowed[key] = err == nil
-		must(root.Delete(t.Context(), word(3), clientv3.WithPrefix()))
+		must.Get(root.Delete(t.Context(), word(3), clientv3.WithPrefix()))
 	}
 	for i := range 120 {
 		who, folder, search, rev := []*member{root, ann}[i%2], word(rng.IntN(3)), word(rng.IntN(4)/3), 1+rng.Int64N(newest)
 		want, total := map[string]int64{}, int64(0)
-		for _, kv := range must(root.Get(t.Context(), folder, clientv3.WithPrefix(), clientv3.WithRev(rev))).Kvs {
+		for _, kv := range must.Get(root.Get(t.Context(), folder, clientv3.WithPrefix(), clientv3.WithRev(rev))).Kvs {
 			key := string(kv.Key)
 			if who == ann && !allowed[key] {
 				continue
@@ -112,7 +113,7 @@ func TestKeyHistoryEndsAtCompactionOrLimit(t *testing.T) {
 	m.put("k", "a")
 	m.put("k", "b")
 	m.put("other", "")
-	must(m.Delete(t.Context(), "k"))
+	must.Get(m.Delete(t.Context(), "k"))
 	explain := func(q string) string { return kinds(get[Explanation](m, "explain/key?name=k"+q)) }
 	expect(t, "key.gone(key.deleted) | key.created key.overwritten key.deleted |", explain(""))
 	expect(t, "key.gone(key.deleted) | key.overwritten key.deleted | bound.limit", explain("&limit=2"))
@@ -120,7 +121,7 @@ func TestKeyHistoryEndsAtCompactionOrLimit(t *testing.T) {
 	h := get[versionList](m, "history?key=k&limit=2")
 	expect(t, "true b 2", h.Versions[0].Deleted, string(h.Versions[1].Value), h.NextRev)
 	expect(t, "3", get[Head](m, "revision?at="+h.Versions[1].By.Time.Format(time.RFC3339Nano)).Rev)
-	must(m.Compact(t.Context(), 4))
+	must.Get(m.Compact(t.Context(), 4))
 	expect(t, "key.gone(key.deleted) | key.written key.deleted | bound.compacted", explain(""))
 	d := get[deletedList](m, "deleted").Entries[0]
 	expect(t, "5 3 b delete", d.DeletedRev, d.LastRev, string(d.Preview), d.By.How)
@@ -143,7 +144,7 @@ func TestServiceTimelineMatchesCatalog(t *testing.T) {
 	t.Parallel()
 	m := startMember(t)
 	a, b := discovery.Ref{NS: "default", Svc: "web", ID: "a"}, discovery.Ref{NS: "default", Svc: "web", ID: "b"}
-	lease := must(m.Grant(t.Context(), 600)).ID
+	lease := must.Get(m.Grant(t.Context(), 600)).ID
 	m.put(a.InstanceKey(), record, clientv3.WithLease(lease))
 	m.put(b.InstanceKey(), record)
 	m.put(discovery.NodeOverrideKey("h2"), `{"admin":"drain"}`)
@@ -154,7 +155,7 @@ func TestServiceTimelineMatchesCatalog(t *testing.T) {
 		"suspect.protected service.probes_differ | "
 	expect(t, summary+"instance.registered+dns_in instance.registered+dns_in instance.suspect+dns_out instance.check_failed+dns_out service.policy+dns_in+protected |",
 		kinds(get[Explanation](m, "explain/service?name=web")))
-	must(m.Compact(t.Context(), rev))
+	must.Get(m.Compact(t.Context(), rev))
 	expect(t, summary+"| bound.compacted", kinds(get[Explanation](m, "explain/service?name=web")))
 	m.put(a.InstanceKey(), "not JSON")
 	expect(t, "service.serving instance.gone(service.unreadable) | service.unreadable+dns_out | bound.compacted",
@@ -168,25 +169,25 @@ func TestServiceTimelineMatchesCatalog(t *testing.T) {
 			expect(t, hidden+" true false", hidden, sees(root), sees(ann))
 		}
 	}
-	must(root.UserRevokeRole(t.Context(), "ann", "ann"))
+	must.Get(root.UserRevokeRole(t.Context(), "ann", "ann"))
 	expect(t, "refused.permission", get[ErrorBody](ann, "explain/service?name=web").Kind)
 }
 
 func TestTheRecipesAndEtcdsLocksAreRecognised(t *testing.T) {
 	t.Parallel()
 	m, ctx := startMember(t), t.Context()
-	c := must(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
+	c := must.Get(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
 	defer c.Close()
-	s := must(sdk.NewSession(ctx, c))
-	if err := concurrency.NewMutex(must(concurrency.NewSession(m.Client)), "/a/lock").Lock(ctx); err != nil {
+	s := must.Get(sdk.NewSession(ctx, c))
+	if err := concurrency.NewMutex(must.Get(concurrency.NewSession(m.Client)), "/a/lock").Lock(ctx); err != nil {
 		t.Fatal(err)
 	}
-	must(election.New(s, "/b/leader").Campaign(ctx, []byte("me")))
+	must.Get(election.New(s, "/b/leader").Campaign(ctx, []byte("me")))
 	for range 2 {
-		must(rwlock.New(s, "/b/rw").RLock(ctx))
-		must(semaphore.New(s, "/b/sem", 5).Acquire(ctx, 2))
+		must.Get(rwlock.New(s, "/b/rw").RLock(ctx))
+		must.Get(semaphore.New(s, "/b/sem", 5).Acquire(ctx, 2))
 	}
-	held := must(m.Get(ctx, "/")).Header.Revision
+	held := must.Get(m.Get(ctx, "/")).Header.Revision
 	go lock.NewMutex(s, "/a/lock").Lock(ctx)
 	go rwlock.New(s, "/b/rw").Lock(ctx)
 	go semaphore.New(s, "/b/sem", 5).Acquire(ctx, 2)
@@ -194,10 +195,10 @@ func TestTheRecipesAndEtcdsLocksAreRecognised(t *testing.T) {
 	// lease.
 	m.awaitWrites("/", held, 6)
 	q := queue.New(c, "/b/mail")
-	must(q.Put(ctx, queue.Message{}, queue.Message{}, queue.Message{}, queue.Message{Delay: time.Hour}))
-	item := must(must(q.Join(ctx, s)).Claim(ctx))
-	must(queue.New(c, "/a/idle").Put(ctx, queue.Message{}))
-	must(m.Grant(ctx, 600))
+	must.Get(q.Put(ctx, queue.Message{}, queue.Message{}, queue.Message{}, queue.Message{Delay: time.Hour}))
+	item := must.Get(must.Get(q.Join(ctx, s)).Claim(ctx))
+	must.Get(queue.New(c, "/a/idle").Put(ctx, queue.Message{}))
+	must.Get(m.Grant(ctx, 600))
 
 	locks := func(who *member, q string) (all []string) {
 		for _, l := range get[lockList](who, "locks"+q).Locks {
@@ -213,7 +214,7 @@ func TestTheRecipesAndEtcdsLocksAreRecognised(t *testing.T) {
 	mail := get[queueList](m, "queues").Queues[1]
 	expect(t, "/b/mail 2 1 1 1", string(mail.Name), mail.Ready, mail.Claimed, mail.Delayed, mail.Consumers)
 	expect(t, fmt.Sprintf("%s %d %016x", item.ID, item.Token().Revision, s.Lease()), mail.Holders[0].Item, mail.Holders[0].Token, mail.Holders[0].Lease)
-	go must(queue.New(c, "/b/none").Join(ctx, s)).Claim(ctx)
+	go must.Get(queue.New(c, "/b/none").Join(ctx, s)).Claim(ctx)
 	m.awaitWrites("/b/none/waiting/", held, 1)
 	expect(t, mail.Holders[0].By.Address, get[queueList](m, "queues?prefix=/b/none").Queues[0].Waiters[0].By.Address)
 
@@ -223,7 +224,7 @@ func TestTheRecipesAndEtcdsLocksAreRecognised(t *testing.T) {
 	expect(t, "1 true 7", leases.Count, *leases.Leases[0].Remaining > 0, get[leaseList](root, "leases").Count)
 	expect(t, "false true", leases.Leases[0].Writable, get[leaseList](root, "leases").Leases[0].Writable) // ann may only read
 	expect(t, "1", get[queueList](ann, "queues").Count)
-	must(root.Delete(ctx, "/a/idle/", clientv3.WithPrefix()))
+	must.Get(root.Delete(ctx, "/a/idle/", clientv3.WithPrefix()))
 	expect(t, "0", get[queueList](ann, "queues").Count)
 }
 
@@ -250,6 +251,6 @@ func TestParseTime(t *testing.T) {
 		"10m": "03-02 10:50", "2h ago": "03-02 09:00", "11:30": "03-02 10:30", "14:05:00": "03-01 13:05",
 		"2026-02-01": "01-31 23:00", "2026-02-01T08:00:00Z": "02-01 08:00",
 	} {
-		expect(t, want, must(moment.ParseTime(typed, now)).UTC().Format("01-02 15:04"))
+		expect(t, want, must.Get(moment.ParseTime(typed, now)).UTC().Format("01-02 15:04"))
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // Rare texts are found in write order. Common ones, and those in a small folder, are found in key order.
@@ -26,15 +28,15 @@ func TestSearchesInBothOrdersAgreeWithRange(t *testing.T) {
 					ops = append(ops, clientv3.OpPut(key, "77"))
 				}
 			}
-			revs = append(revs, must(m.Txn(t.Context()).Then(ops...).Commit()).Header.Revision)
+			revs = append(revs, must.Get(m.Txn(t.Context()).Then(ops...).Commit()).Header.Revision)
 		}
 	}
-	must(m.Compact(t.Context(), revs[50], clientv3.WithCompactPhysical()))
+	must.Get(m.Compact(t.Context(), revs[50], clientv3.WithCompactPhysical()))
 	root, ann := m.enableUsers("/0/", "/2/", "/3/")
 
 	for _, rev := range []int64{revs[50], revs[60], 0} {
 		for _, folder := range []string{"/", "/3/k1"} {
-			all := must(root.Get(t.Context(), folder, clientv3.WithPrefix(), clientv3.WithRev(rev))).Kvs
+			all := must.Get(root.Get(t.Context(), folder, clientv3.WithPrefix(), clientv3.WithRev(rev))).Kvs
 			for _, text := range []string{"77", "k1", "k", "none"} {
 				var want []string
 				for _, kv := range all {

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver"
 	"github.com/musterhq/muster/internal/registry/linkstate"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -35,7 +36,7 @@ func startMember(tb testing.TB, changes ...func(*server.Config)) *member {
 	for _, change := range changes {
 		change(&cfg)
 	}
-	s := must(server.Open(tb.Context(), cfg))
+	s := must.Get(server.Open(tb.Context(), cfg))
 	tb.Cleanup(func() { s.Close(context.WithoutCancel(tb.Context())) })
 	<-s.Ready()
 	m := &member{tb: tb, url: s.ClientURLs()[0]}
@@ -48,11 +49,11 @@ func serveWithCatalog(ctx context.Context, local server.InProcess, cfg Config) e
 	if err := local.WaitReady(ctx); err != nil {
 		return err
 	}
-	client := must(sdk.Open(ctx, sdk.Config{
+	client := must.Get(sdk.Open(ctx, sdk.Config{
 		Endpoints: []string{"http://in-process:0"}, Dial: local.Dial(access.Part{Name: "registry", Reads: linkstate.Reserved}),
 	}))
 	defer client.Close()
-	services := must(catalog.Open(ctx, catalog.Config{Client: client}))
+	services := must.Get(catalog.Open(ctx, catalog.Config{Client: client}))
 	defer services.Close()
 	services.FollowLinks()
 	if _, err := services.WaitSynced(ctx); err != nil {
@@ -64,7 +65,7 @@ func serveWithCatalog(ctx context.Context, local server.InProcess, cfg Config) e
 
 // as returns a new connection for user.
 func (m *member) as(user string) *member {
-	c := must(clientv3.New(clientv3.Config{Endpoints: []string{m.url}, Username: user, Password: user}))
+	c := must.Get(clientv3.New(clientv3.Config{Endpoints: []string{m.url}, Username: user, Password: user}))
 	m.tb.Cleanup(func() { c.Close() })
 	return &member{m.tb, c, m.url, user}
 }
@@ -78,7 +79,9 @@ func (m *member) awaitWrites(prefix string, rev, n int64) {
 	m.tb.Helper()
 	for deadline, poll := time.Now().Add(time.Minute), time.Tick(5*time.Millisecond); ; <-poll {
 		var writes int64
-		for _, kv := range must(m.Get(m.tb.Context(), prefix, clientv3.WithPrefix(), clientv3.WithMinCreateRev(rev+1))).Kvs {
+		for _, kv := range must.Get(m.Get(
+			m.tb.Context(), prefix, clientv3.WithPrefix(), clientv3.WithMinCreateRev(rev+1),
+		)).Kvs {
 			writes += kv.Version
 		}
 		if writes >= n {
@@ -95,40 +98,35 @@ func (m *member) awaitWrites(prefix string, rev, n int64) {
 func (m *member) enableUsers(prefixes ...string) (root, ann *member) {
 	ctx := m.tb.Context()
 	for _, name := range []string{"root", "ann"} {
-		must(m.UserAdd(ctx, name, name))
-		must(m.RoleAdd(ctx, name))
-		must(m.UserGrantRole(ctx, name, name))
+		must.Get(m.UserAdd(ctx, name, name))
+		must.Get(m.RoleAdd(ctx, name))
+		must.Get(m.UserGrantRole(ctx, name, name))
 	}
 	for _, p := range prefixes {
-		must(m.RoleGrantPermission(ctx, "ann", p, clientv3.GetPrefixRangeEnd(p), clientv3.PermissionType(clientv3.PermRead)))
+		must.Get(m.RoleGrantPermission(
+			ctx, "ann", p, clientv3.GetPrefixRangeEnd(p), clientv3.PermissionType(clientv3.PermRead),
+		))
 	}
-	must(m.AuthEnable(ctx))
+	must.Get(m.AuthEnable(ctx))
 	return m.as("root"), m.as("ann")
 }
 
 func (m *member) put(key, value string, options ...clientv3.OpOption) int64 {
-	return must(m.Put(m.tb.Context(), key, value, options...)).Header.Revision
+	return must.Get(m.Put(m.tb.Context(), key, value, options...)).Header.Revision
 }
 
 // get calls a route. It expects an error response if T is the error body.
 func get[T any](m *member, route string) (answer T) {
 	m.tb.Helper()
-	q := must(http.NewRequestWithContext(m.tb.Context(), http.MethodGet, m.url+Path+route, nil))
+	q := must.Get(http.NewRequestWithContext(m.tb.Context(), http.MethodGet, m.url+Path+route, nil))
 	if m.user != "" {
 		q.SetBasicAuth(m.user, m.user)
 	}
-	r := must(http.DefaultClient.Do(q))
+	r := must.Get(http.DefaultClient.Do(q))
 	defer r.Body.Close()
 	_, refusal := any(answer).(ErrorBody)
 	if err := json.NewDecoder(r.Body).Decode(&answer); err != nil || refusal == (r.StatusCode == http.StatusOK) {
 		m.tb.Fatalf("%s: %s, %v", route, r.Status, err)
 	}
 	return answer
-}
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/base/moment"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func TestMomentNeverSubstitutesAnotherRevision(t *testing.T) {
@@ -24,7 +25,7 @@ func TestMomentNeverSubstitutesAnotherRevision(t *testing.T) {
 	m.put("k", "c")
 	_, ann := m.enableUsers() // ann may read no key
 	expect(t, "2 4 3", get[Moment](ann, first).Rev, get[Moment](ann, "moment?at=1ns").Rev, get[Moment](ann, "moment?rev=3").Rev)
-	must(m.as("root").Compact(t.Context(), 3))
+	must.Get(m.as("root").Compact(t.Context(), 3))
 	for route, want := range map[string]string{
 		first: "past_compacted", "moment?rev=2": "past_compacted", "moment?rev=5": "future", "moment?at=1h": "past_unborn",
 		"moment?at=0001-01-01T00:00:00Z": "past_unborn", "moment?at=9999-01-01T00:00:00Z": "past_future",
@@ -86,14 +87,14 @@ func TestExplainKeyLeadsToDeletedKeysBelow(t *testing.T) {
 	for _, key := range []string{"/app/secret", "/app/open/a", "/app/open/b", "/apple", "/app/open/c", "/it's/a"} {
 		m.put(key, "v")
 	}
-	lease := must(m.Grant(ctx, 600)).ID
+	lease := must.Get(m.Grant(ctx, 600)).ID
 	m.put("/locks/a", "", clientv3.WithLease(lease))
-	must(m.Delete(ctx, "/app/open/c"))
-	wiped := must(m.Delete(ctx, "/app", clientv3.WithPrefix())).Header.Revision
-	must(m.Delete(ctx, "/it's/a"))
-	must(m.Revoke(ctx, lease))
+	must.Get(m.Delete(ctx, "/app/open/c"))
+	wiped := must.Get(m.Delete(ctx, "/app", clientv3.WithPrefix())).Header.Revision
+	must.Get(m.Delete(ctx, "/it's/a"))
+	must.Get(m.Revoke(ctx, lease))
 	root, ann := m.enableUsers("/app/open/")
-	must(root.RoleGrantPermission(ctx, "ann", "/app/", "", clientv3.PermissionType(clientv3.PermRead)))
+	must.Get(root.RoleGrantPermission(ctx, "ann", "/app/", "", clientv3.PermissionType(clientv3.PermRead)))
 	explain := func(m *member, name string) Explanation { return get[Explanation](m, "explain/key?name="+name) }
 
 	const found = "key.below_deleted(key.below_client) key.below_undo | "
@@ -110,14 +111,14 @@ func TestExplainKeyLeadsToDeletedKeysBelow(t *testing.T) {
 	expect(t, `'/it'\''s/'`, explain(root, "/it's/").Summary[1].Args["prefix"])
 	expect(t, "key.below_deleted(key.below_lease) | key.below_lease |", kinds(explain(root, "/locks/")))
 	expect(t, "key.unknown | |", kinds(explain(root, "/other/")))
-	must(root.Compact(ctx, wiped))
+	must.Get(root.Compact(ctx, wiped))
 	expect(t, "key.below_deleted(key.below_client) | key.below_client | bound.compacted", kinds(explain(root, "/app/")))
 }
 
 func TestExplainKeyCountsWhatItsUndoBringsBack(t *testing.T) {
 	t.Parallel()
 	m := startMember(t)
-	del := func(key string) int64 { return must(m.Delete(t.Context(), key)).Header.Revision }
+	del := func(key string) int64 { return must.Get(m.Delete(t.Context(), key)).Header.Revision }
 	m.put("/k/early", "v")
 	del("/k/early") // before the other keys existed, so no undo brings back all four
 	for _, key := range []string{"/k/a", "/k/b", "/k/c"} {
@@ -137,8 +138,8 @@ func TestExplainKeyLimitsItsSearch(t *testing.T) {
 		for i := range 128 {
 			puts = append(puts, clientv3.OpPut(fmt.Sprint("/a/", batch, "/", i), ""))
 		}
-		must(m.Txn(t.Context()).Then(puts...).Commit())
+		must.Get(m.Txn(t.Context()).Then(puts...).Commit())
 	}
-	must(m.Delete(t.Context(), "/a/", clientv3.WithPrefix()))
+	must.Get(m.Delete(t.Context(), "/a/", clientv3.WithPrefix()))
 	expect(t, "key.below_deleted(key.below_client) key.below_undo | key.below_client | bound.below", kinds(get[Explanation](m, "explain/key?name=/a/")))
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -11,7 +12,7 @@ import (
 func TestQueueCountsAgreeWithStats(t *testing.T) {
 	t.Parallel()
 	m, ctx := startMember(t), t.Context()
-	c := must(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
+	c := must.Get(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
 	defer c.Close()
 	for _, key := range []string{"marks/time/1", "marks/work/3-max2", "marks/work/5-max2", "present/work/5-max2"} {
 		m.put("q/"+key, "")
@@ -32,7 +33,7 @@ func TestQueueCountsAgreeWithStats(t *testing.T) {
 		m.put("q/items/"+id, "")
 		m.put("q/held/"+place+id, `1 11 0 "" v`)
 	}
-	s, e := must(queue.New(c, "q").Stats(ctx)), get[queueList](m, "queues").Queues[0]
+	s, e := must.Get(queue.New(c, "q").Stats(ctx)), get[queueList](m, "queues").Queues[0]
 	expect(t, "6 2 1 1", s.Ready, s.Working, s.Delayed, s.Dead)
 	expect(t, "6 2 1 1", e.Ready, e.Claimed, e.Delayed, e.Dead)
 	expect(t, "2", len(e.Holders))

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // A pagedList is a route that lists names, with the means to create one.
@@ -38,13 +40,13 @@ var pagedLists = []pagedList{
 }
 
 func (l pagedList) create(m *member, names ...string) {
-	lease := must(m.Grant(m.tb.Context(), 3600)).ID
+	lease := must.Get(m.Grant(m.tb.Context(), 3600)).ID
 	for batch := range slices.Chunk(names, 100) {
 		var ops []clientv3.Op
 		for _, name := range batch {
 			ops = append(ops, l.put(name, lease))
 		}
-		must(m.Txn(m.tb.Context()).Then(ops...).Commit())
+		must.Get(m.Txn(m.tb.Context()).Then(ops...).Commit())
 	}
 }
 
@@ -114,7 +116,7 @@ func TestLaterPagesShowTheCurrentNames(t *testing.T) {
 					t.Errorf("from %q: got %s, want %s", from, got, want)
 				}
 			}
-			remove := func(name string) { must(m.Delete(t.Context(), name+"/", clientv3.WithPrefix())) }
+			remove := func(name string) { must.Get(m.Delete(t.Context(), name+"/", clientv3.WithPrefix())) }
 			l.create(m, "a", "b", "c", "e", "f", "g", "h", "i")
 			expect(m, "", "[a b] 8 c")
 
@@ -124,7 +126,7 @@ func TestLaterPagesShowTheCurrentNames(t *testing.T) {
 			expect(m, "c", "[d e] 8 f")
 
 			remove("f")
-			must(m.Compact(t.Context(), m.put("other", "")))
+			must.Get(m.Compact(t.Context(), m.put("other", "")))
 			expect(m, "f", "[g h] 7 i")
 
 			root, ann := m.enableUsers("g/", "h/", "i/", "j/")
@@ -132,7 +134,7 @@ func TestLaterPagesShowTheCurrentNames(t *testing.T) {
 			expect(ann, "e", "[g h] 4 i")
 			l.create(root, "g2")
 			expect(ann, "e", "[g h] 4 i")
-			must(root.RoleRevokePermission(t.Context(), "ann", "h/", "h0"))
+			must.Get(root.RoleRevokePermission(t.Context(), "ann", "h/", "h0"))
 			expect(ann, "e", "[g i] 3 j")
 		})
 	}

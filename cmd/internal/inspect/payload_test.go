@@ -9,6 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
@@ -27,13 +28,15 @@ func allItems(m *member, route string) (all []itemEntry) {
 func TestReadyItemsAgreeWithPeek(t *testing.T) {
 	t.Parallel()
 	m, ctx := startMember(t), t.Context()
-	c := must(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
+	c := must.Get(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
 	defer c.Close()
 	q := queue.New(c, "q")
-	must(q.Put(ctx, queue.Message{Value: []byte(`a "b" c`)}, queue.Message{}, queue.Message{Value: []byte("\xff\x00")}))
-	must(q.Put(ctx, queue.Message{Value: []byte("urgent"), Priority: 5}))
-	must(q.Put(ctx, queue.Message{Value: []byte(strings.Repeat("long", 500)), Priority: -3}))
-	must(q.Put(ctx, queue.Message{Value: []byte("later"), Delay: time.Hour}))
+	must.Get(q.Put(
+		ctx, queue.Message{Value: []byte(`a "b" c`)}, queue.Message{}, queue.Message{Value: []byte("\xff\x00")},
+	))
+	must.Get(q.Put(ctx, queue.Message{Value: []byte("urgent"), Priority: 5}))
+	must.Get(q.Put(ctx, queue.Message{Value: []byte(strings.Repeat("long", 500)), Priority: -3}))
+	must.Get(q.Put(ctx, queue.Message{Value: []byte("later"), Delay: time.Hour}))
 	m.put("q/marks/work/3-max2", "")
 	for i, place := range []string{
 		"work/1-max0/",     // its consumer is gone
@@ -51,7 +54,7 @@ func TestReadyItemsAgreeWithPeek(t *testing.T) {
 	var want, got []string
 	var priorities []int
 	for e, err := range q.Peek(ctx) {
-		e = must(e, err)
+		e = must.Get(e, err)
 		want = append(want, fmt.Sprintf("%s %q %d %d %q", e.ID, e.Value, e.Attempts, e.Put.UnixMilli(), e.Reason))
 	}
 	items := allItems(m, "items?queue=q/&limit=2")
@@ -97,13 +100,13 @@ func TestAMalformedItemIsListedAsStored(t *testing.T) {
 func TestMessagesAreListedNewestFirst(t *testing.T) {
 	t.Parallel()
 	m, ctx := startMember(t), t.Context()
-	c := must(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
+	c := must.Get(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
 	defer c.Close()
 	for i := range 20 {
-		must(topic.New(c, "t", topic.WithMaxCount(18)).Publish(ctx, fmt.Append(nil, "m", i+1)))
+		must.Get(topic.New(c, "t", topic.WithMaxCount(18)).Publish(ctx, fmt.Append(nil, "m", i+1)))
 	}
 	for _, seq := range []int{5, 6, 7, 8, 9, 10, 11, 12, 17, 20} { // as if they had expired
-		must(m.Delete(ctx, fmt.Sprintf("t/log/%016x", seq), clientv3.WithPrefix()))
+		must.Get(m.Delete(ctx, fmt.Sprintf("t/log/%016x", seq), clientv3.WithPrefix()))
 	}
 
 	var pages [][]string
@@ -127,17 +130,17 @@ func TestMessagesAreListedNewestFirst(t *testing.T) {
 func TestLongPayloadsAreCutBetweenCharacters(t *testing.T) {
 	t.Parallel()
 	m, ctx := startMember(t), t.Context()
-	c := must(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
+	c := must.Get(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
 	defer c.Close()
 	value := strings.Repeat("订", 10_000)
-	must(queue.New(c, "q").Put(ctx, queue.Message{Value: []byte(value)}))
-	must(topic.New(c, "t").Publish(ctx, []byte(value)))
+	must.Get(queue.New(c, "q").Put(ctx, queue.Message{Value: []byte(value)}))
+	must.Get(topic.New(c, "t").Publish(ctx, []byte(value)))
 
 	for _, p := range []payload{
 		get[itemList](m, "items?queue=q").Items[0].payload,
 		get[messageList](m, "messages?topic=t").Messages[0].payload,
 	} {
-		whole := must(m.Get(ctx, string(p.Key))).Kvs[0].Value
+		whole := must.Get(m.Get(ctx, string(p.Key))).Kvs[0].Value
 		expect(t, "30000 true true", p.Size, string(p.Value) == value[:4095], string(whole) == value)
 	}
 	expect(t, "refused.parameter", get[ErrorBody](m, "messages?topic=t&limit=101").Kind)

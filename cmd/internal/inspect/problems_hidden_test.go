@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func TestRoutesCountTheCriticalProblemsThatTheCallerMayNotSee(t *testing.T) {
@@ -20,7 +21,7 @@ func TestRoutesCountTheCriticalProblemsThatTheCallerMayNotSee(t *testing.T) {
 		if want == 0 {
 			return
 		}
-		if text := string(must(json.Marshal([]any{list, o}))); strings.Contains(text, "All is well") ||
+		if text := string(must.Get(json.Marshal([]any{list, o}))); strings.Contains(text, "All is well") ||
 			strings.Contains(text, "payroll") {
 			t.Errorf("the responses say that all is well, or name the service: %s", text)
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/diagnosis/problem"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry/linkstate"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // awaitProblems waits until the list has exactly the given IDs. It ignores the cluster's own
@@ -49,12 +50,12 @@ func TestProblemsAppearInRoutesAndMetricsAndClear(t *testing.T) {
 			return serveWithCatalog(ctx, local, Config{Metrics: metrics})
 		}
 	})
-	start, lease := time.Now().Add(-time.Second), must(m.Grant(t.Context(), 600)).ID
+	start, lease := time.Now().Add(-time.Second), must.Get(m.Grant(t.Context(), 600)).ID
 	m.put(hostrecord.HostKey("h7"), string(hostrecord.Encode(hostrecord.Host{Lease: int64(lease), Services: []string{"mail"}})))
 	m.put(hostrecord.HostKey("junk"), "{")
 	m.awaitProblems()
 
-	must(m.Revoke(t.Context(), lease))
+	must.Get(m.Revoke(t.Context(), lease))
 	m.commit(instanceWithStatus("web", "a", "h1", discovery.StatusCritical)...)
 	const item = "7f-0000000000002-000000000000"
 	m.commit(clientv3.OpPut("jobs/items/"+item, "x"), clientv3.OpPut("jobs/dead/"+item, `1 3 5 "exit status 1" x`))
@@ -74,7 +75,7 @@ func TestProblemsAppearInRoutesAndMetricsAndClear(t *testing.T) {
 		t.Errorf("overview: %+v", o)
 	}
 	var series, total float64
-	for _, s := range must(metrics.Gather())[0].GetMetric() {
+	for _, s := range must.Get(metrics.Gather())[0].GetMetric() {
 		series++
 		if s.GetLabel()[0].GetValue() != "cluster" {
 			total += s.GetGauge().GetValue()
@@ -219,7 +220,7 @@ func BenchmarkProblems(b *testing.B) {
 		}
 		return fmt.Sprint("h", i), record
 	}
-	lease := int64(must(m.Grant(b.Context(), 3600)).ID)
+	lease := int64(must.Get(m.Grant(b.Context(), 3600)).ID)
 	for _, c := range []struct {
 		name   string
 		status discovery.Status

@@ -7,6 +7,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -14,16 +15,16 @@ import (
 func TestOnlyAnItemThatKeepsFailingHasASeries(t *testing.T) {
 	t.Parallel()
 	m, ctx := startMember(t), t.Context()
-	c := must(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
+	c := must.Get(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
 	defer c.Close()
-	session := must(sdk.NewSession(ctx, c))
+	session := must.Get(sdk.NewSession(ctx, c))
 	fail := func(name string, delays ...time.Duration) {
 		q := queue.New(c, name)
-		must(q.Put(ctx, queue.Message{}, queue.Message{Delay: time.Hour}))
-		worker := must(q.Join(ctx, session))
+		must.Get(q.Put(ctx, queue.Message{}, queue.Message{Delay: time.Hour}))
+		worker := must.Get(q.Join(ctx, session))
 		defer worker.Close()
 		for _, delay := range delays {
-			if err := must(worker.Claim(ctx)).Nack(ctx, delay, "failed"); err != nil {
+			if err := must.Get(worker.Claim(ctx)).Nack(ctx, delay, "failed"); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -47,7 +48,7 @@ func TestARetriedItemIsFollowedUntilItEnds(t *testing.T) {
 	put := func(place string, n, attempts int) {
 		m.putAll("q/items/"+itemID(7, n), "", "q/"+place+itemID(7, n), fmt.Sprintf(`1 %d 0 "" `, attempts))
 	}
-	remove := func(place string, n int) { must(m.Delete(t.Context(), "q/"+place+itemID(7, n))) }
+	remove := func(place string, n int) { must.Get(m.Delete(t.Context(), "q/"+place+itemID(7, n))) }
 	// minutes scrapes, and gives the attempts that are new to it an age in minutes.
 	minutes := func(ago time.Duration) int {
 		age := func(int64) time.Duration { return ago * time.Minute }
@@ -97,7 +98,7 @@ func TestARetriedItemIsFollowedUntilItEnds(t *testing.T) {
 	put("ready/", 3, 8)
 	expect(t, "30 0", minutes(70), minutes(0))
 
-	must(m.Delete(t.Context(), "q/", clientv3.WithPrefix()))
+	must.Get(m.Delete(t.Context(), "q/", clientv3.WithPrefix()))
 	a.retries.measure(a.readEverything(), nil, a.age)
 	expect(t, "0", len(a.retries.queues))
 }

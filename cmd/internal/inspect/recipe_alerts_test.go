@@ -20,6 +20,7 @@ import (
 
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/recipes/queue"
@@ -44,7 +45,7 @@ func startPrometheus(t *testing.T, m *member) (fired func() []string) {
 		"> 21600", "> 1", "retrying_seconds > 3600", "retrying_seconds > 1", "offset 1h", "offset 1s")
 	dir, addr := t.TempDir(), cluster.FreeAddr(t)
 	for name, text := range map[string]string{
-		"rules.yaml": shorten.Replace(string(must(os.ReadFile(monitoring + "recipes-alerts.yaml")))),
+		"rules.yaml": shorten.Replace(string(must.Get(os.ReadFile(monitoring + "recipes-alerts.yaml")))),
 		"prometheus.yml": fmt.Sprintf(`
 global: {scrape_interval: 1s, evaluation_interval: 250ms}
 rule_files: [rules.yaml]
@@ -54,13 +55,13 @@ scrape_configs: [{job_name: muster, static_configs: [{targets: [%q]}]}]`, string
 			t.Fatal(err)
 		}
 	}
-	p := must(program.Start(program.NewOutput(), dir, nil, prereq.Program(t, "prometheus"),
+	p := must.Get(program.Start(program.NewOutput(), dir, nil, prereq.Program(t, "prometheus"),
 		"--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address="+addr))
 	t.Cleanup(p.Kill)
 
 	query := "http://" + addr + "/api/v1/query?query=" + url.QueryEscape(`ALERTS{alertstate="firing"}[1h]`)
 	return func() (alerts []string) {
-		r, err := http.DefaultClient.Do(must(http.NewRequestWithContext(t.Context(), http.MethodGet, query, nil)))
+		r, err := http.DefaultClient.Do(must.Get(http.NewRequestWithContext(t.Context(), http.MethodGet, query, nil)))
 		if err != nil {
 			return nil
 		}
@@ -87,7 +88,7 @@ func TestPrometheusFiresOnlyForStalledWork(t *testing.T) {
 	t.Parallel()
 	m, a := startWithAPI(t)
 	ctx := t.Context()
-	c := must(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
+	c := must.Get(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
 	defer c.Close()
 	a.member.ExportNamed(func(context.Context) []*dto.MetricFamily {
 		s := recipeScrape{API: a, r: a.readEverything()}
@@ -98,11 +99,11 @@ func TestPrometheusFiresOnlyForStalledWork(t *testing.T) {
 
 	// The healthy cases begin first, so that they would fire no later than the stalled ones.
 	busy := queue.New(c, "busy")
-	must(busy.Put(ctx, queue.Message{}, queue.Message{}, queue.Message{}))
-	worker := must(busy.Join(ctx, must(sdk.NewSession(ctx, c))))
+	must.Get(busy.Put(ctx, queue.Message{}, queue.Message{}, queue.Message{}))
+	worker := must.Get(busy.Join(ctx, must.Get(sdk.NewSession(ctx, c))))
 	defer worker.Close()
-	must(worker.Claim(ctx))
-	must(queue.New(c, "later").Put(ctx, queue.Message{Delay: time.Hour}))
+	must.Get(worker.Claim(ctx))
+	must.Get(queue.New(c, "later").Put(ctx, queue.Message{Delay: time.Hour}))
 	m.putAll("news/tail", `{"seq":1,"bytes":1,"cut":1}`, "news/log/1", "m", "news/cursors/current", "1 1")
 	consuming, stop := context.WithCancel(ctx)
 	var replicas sync.WaitGroup
@@ -119,14 +120,14 @@ func TestPrometheusFiresOnlyForStalledWork(t *testing.T) {
 	if locks := get[lockList](m, "locks?prefix=orders/").Locks; len(locks) > 0 {
 		t.Errorf("the replicas' turns are listed as the locks %+v", locks)
 	}
-	holder := must(m.Grant(ctx, 600)).ID
+	holder := must.Get(m.Grant(ctx, 600)).ID
 	m.put(fmt.Sprintf("daemon/%x", holder), "", clientv3.WithLease(holder))
 	for range 2 {
-		lease := must(m.Grant(ctx, 600)).ID
+		lease := must.Get(m.Grant(ctx, 600)).ID
 		m.put(fmt.Sprintf("boss/%x", lease), "me", clientv3.WithLease(lease))
 		m.put(fmt.Sprintf("stuck/%x", lease), "", clientv3.WithLease(lease))
 	}
-	must(queue.New(c, "forgotten").Put(ctx, queue.Message{}))
+	must.Get(queue.New(c, "forgotten").Put(ctx, queue.Message{}))
 	m.putAll("news/cursors/stopped", "0 1")
 	retry := func(name string, attempts int) {
 		m.putAll(name+"/items/"+itemID(7, 1), "", name+"/marks/time/1", "",

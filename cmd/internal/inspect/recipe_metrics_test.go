@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/cmd/internal/inspect/explain"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
@@ -22,14 +23,14 @@ import (
 
 // scrape returns the sorted series whose names begin with "muster_" and one of the prefixes.
 func (m *member) scrape(prefixes ...string) (series []string) {
-	q := must(http.NewRequestWithContext(m.tb.Context(), http.MethodGet, m.url+"/metrics", nil))
+	q := must.Get(http.NewRequestWithContext(m.tb.Context(), http.MethodGet, m.url+"/metrics", nil))
 	if m.user != "" {
 		q.SetBasicAuth(m.user, m.user)
 	}
-	r := must(http.DefaultClient.Do(q))
+	r := must.Get(http.DefaultClient.Do(q))
 	defer r.Body.Close()
 
-	for line := range strings.Lines(string(must(io.ReadAll(r.Body)))) {
+	for line := range strings.Lines(string(must.Get(io.ReadAll(r.Body)))) {
 		line, ok := strings.CutPrefix(line, "muster_")
 		if ok && slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(line, p) }) {
 			series = append(series, strings.TrimSpace(line))
@@ -45,7 +46,7 @@ func (m *member) putAll(pairs ...string) {
 		for pair := range slices.Chunk(batch, 2) {
 			ops = append(ops, clientv3.OpPut(pair[0], pair[1]))
 		}
-		must(m.Txn(m.tb.Context()).Then(ops...).Commit())
+		must.Get(m.Txn(m.tb.Context()).Then(ops...).Commit())
 	}
 }
 
@@ -75,12 +76,12 @@ func itemID(priority, n int) string { return fmt.Sprintf("%02x-%013x-%012x", pri
 func TestQueuesAndTopicsAreShownOnlyToTheirReaders(t *testing.T) {
 	t.Parallel()
 	m, ctx := startMember(t), t.Context()
-	c := must(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
+	c := must.Get(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
 	defer c.Close()
 	for _, team := range []string{"a/", "b/"} {
-		must(queue.New(c, team+"q").Put(ctx, queue.Message{}, queue.Message{}, queue.Message{Delay: time.Hour}))
-		must(topic.New(c, team+"t", topic.WithMaxCount(3)).Publish(ctx, []byte("one")))
-		must(topic.New(c, team+"t", topic.WithMaxCount(3)).Publish(ctx, []byte("22"), []byte("33"), []byte("44")))
+		must.Get(queue.New(c, team+"q").Put(ctx, queue.Message{}, queue.Message{}, queue.Message{Delay: time.Hour}))
+		must.Get(topic.New(c, team+"t", topic.WithMaxCount(3)).Publish(ctx, []byte("one")))
+		must.Get(topic.New(c, team+"t", topic.WithMaxCount(3)).Publish(ctx, []byte("22"), []byte("33"), []byte("44")))
 		m.putAll(team+"t/cursors/slow", "0 1", team+"t/cursors/ahead", "9 1", team+"t/cursors/junk", "x",
 			team+"cat/tail", "long")
 	}
@@ -105,7 +106,7 @@ topic_messages{topic="a/t"} 3`, strings.Join(ann.scrape("queue_c", "queue_i", "t
 	expect(t, "b/t", string(get[topicList](root, "topics?limit=1").Next))
 	expect(t, "refused.permission", get[ErrorBody](ann, "queue?name=b/q").Kind)
 
-	must(root.Delete(ctx, "b/", clientv3.WithPrefix()))
+	must.Get(root.Delete(ctx, "b/", clientv3.WithPrefix()))
 	expect(t, "2", len(root.scrape("queue_consumers", "topic_messages")))
 	expect(t, "1", get[topicList](root, "topics").Count)
 }
@@ -139,7 +140,7 @@ func TestAnItemWaitsFromWhenItWasDue(t *testing.T) {
 		m.putAll("q/items/"+id, "", "q/"+place+id, emptyItem)
 		return a.node.View().KV.Rev()
 	}
-	remove := func(key string) int64 { return must(m.Delete(t.Context(), "q/"+key)).Header.Revision }
+	remove := func(key string) int64 { return must.Get(m.Delete(t.Context(), "q/"+key)).Header.Revision }
 	check := func(what string, got, want int64) {
 		t.Helper()
 		if got != want {
@@ -154,7 +155,7 @@ func TestAnItemWaitsFromWhenItWasDue(t *testing.T) {
 	due := remove("marks/time/1")
 	plain := add("ready/", itemID(7, 2))
 	check("due, but not moved", dueSince(), due)
-	must(m.Compact(t.Context(), plain, clientv3.WithCompactPhysical()))
+	must.Get(m.Compact(t.Context(), plain, clientv3.WithCompactPhysical()))
 	check("due before a compaction", dueSince(), plain)
 
 	remove("held/time/1/" + itemID(7, 1))
@@ -170,7 +171,9 @@ func TestAnItemWaitsFromWhenItWasDue(t *testing.T) {
 	remove("ready/" + itemID(7, 1))
 	remove("ready/" + itemID(1, 3))
 	id := itemID(0, 7)
-	must(m.Txn(t.Context()).Then(clientv3.OpDelete("q/held/time/2/"+id), clientv3.OpPut("q/ready/"+id, "")).Commit())
+	must.Get(m.Txn(t.Context()).Then(
+		clientv3.OpDelete("q/held/time/2/"+id), clientv3.OpPut("q/ready/"+id, ""),
+	).Commit())
 	check("moved long after it was due", a.readEverything().readySince("q"), due)
 	add("held/work/2/", itemID(0, 1))
 	m.put("q/ready/"+itemID(0, 1), emptyItem)
@@ -187,7 +190,7 @@ func TestOnlyOldLocksHaveSeries(t *testing.T) {
 	t.Parallel()
 	m, a := startWithAPI(t)
 	for range 3 {
-		lease := must(m.Grant(t.Context(), 600)).ID
+		lease := must.Get(m.Grant(t.Context(), 600)).ID
 		m.put(fmt.Sprintf("a/lock/%x", lease), "", clientv3.WithLease(lease))
 		m.put(fmt.Sprintf("a/boss/%x", lease), "me", clientv3.WithLease(lease))
 		m.put(fmt.Sprintf("b/lock/%x", lease), "", clientv3.WithLease(lease))
@@ -208,7 +211,7 @@ func TestAnOverrunMarkerIsNoWaiter(t *testing.T) {
 	t.Parallel()
 	m, a := startWithAPI(t)
 	hold := func(name string, nonces ...string) clientv3.LeaseID {
-		lease := must(m.Grant(t.Context(), 600)).ID
+		lease := must.Get(m.Grant(t.Context(), 600)).ID
 		for _, nonce := range nonces {
 			m.put(fmt.Sprintf("%s/%x%s", name, lease, nonce), "", clientv3.WithLease(lease))
 		}
@@ -238,7 +241,7 @@ func TestAnOverrunMarkerIsNoWaiter(t *testing.T) {
 
 	l := get[lockList](m, "locks?prefix=a/hung").Locks[0]
 	expect(t, "lock 1 0 0", l.Kind, l.HolderCount, l.WaiterCount, len(l.Waiters))
-	must(m.Revoke(t.Context(), hung))
+	must.Get(m.Revoke(t.Context(), hung))
 	expect(t, "2", len(get[explain.Timeline](m, "explain/lock?name=a/hung").Events))
 }
 
@@ -278,7 +281,7 @@ func BenchmarkScrape(b *testing.B) {
 
 // requeueDelayed ends the delays of BenchmarkScrape's first n items, and moves them in batches.
 func (m *member) requeueDelayed(queue string, n int) {
-	must(m.Delete(m.tb.Context(), queue+"/marks/time/", clientv3.WithPrefix()))
+	must.Get(m.Delete(m.tb.Context(), queue+"/marks/time/", clientv3.WithPrefix()))
 	var ops []clientv3.Op
 	for i := range n {
 		id := itemID(0x7f, i)
@@ -286,6 +289,6 @@ func (m *member) requeueDelayed(queue string, n int) {
 			clientv3.OpPut(queue+"/ready/"+id, emptyItem))
 	}
 	for batch := range slices.Chunk(ops, 100) {
-		must(m.Txn(m.tb.Context()).Then(batch...).Commit())
+		must.Get(m.Txn(m.tb.Context()).Then(batch...).Commit())
 	}
 }

@@ -7,11 +7,12 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func TestOnlyAValidAndOverdueOfferIsAbandoned(t *testing.T) {
 	m := startMember(t)
-	cluster := must(m.Get(t.Context(), "k")).Header.ClusterId
+	cluster := must.Get(m.Get(t.Context(), "k")).Header.ClusterId
 	for key, change := range map[string]func(*configrecord.Offer){
 		"abandoned":   func(*configrecord.Offer) {},
 		"withdrawn":   func(o *configrecord.Offer) { o.Failure = "refused" },
@@ -34,7 +35,7 @@ func TestOnlyAValidAndOverdueOfferIsAbandoned(t *testing.T) {
 
 func TestAReadersErrorIsAsPrivateAsItsKey(t *testing.T) {
 	m := startMember(t)
-	lease := clientv3.WithLease(must(m.Grant(t.Context(), 600)).ID)
+	lease := clientv3.WithLease(must.Get(m.Grant(t.Context(), 600)).ID)
 	report := func(key string, r configrecord.Report) {
 		r.Version = 1
 		m.put(configrecord.ReportPrefix(key)+r.Host, string(r.Encode()), lease)
@@ -60,7 +61,7 @@ func TestAReadersErrorIsAsPrivateAsItsKey(t *testing.T) {
 
 func TestADeletedSettingIsAProblemWhileAReaderUsesIt(t *testing.T) {
 	m := startMember(t)
-	lease := clientv3.WithLease(must(m.Grant(t.Context(), 600)).ID)
+	lease := clientv3.WithLease(must.Get(m.Grant(t.Context(), 600)).ID)
 	for key, r := range map[string]configrecord.Report{
 		"used":    {Host: "h1", Program: "shop", Using: m.put("used", "v")},
 		"kept":    {Using: m.put("kept", "v")},
@@ -69,8 +70,8 @@ func TestADeletedSettingIsAProblemWhileAReaderUsesIt(t *testing.T) {
 	} {
 		m.put(configrecord.ReportPrefix(key)+"1", string(r.Encode()), lease)
 	}
-	must(m.Delete(t.Context(), "used"))
-	must(m.Delete(t.Context(), "exited"))
+	must.Get(m.Delete(t.Context(), "used"))
+	must.Get(m.Delete(t.Context(), "exited"))
 
 	list := get[Problems](m, "problems?kind=config_deleted")
 	expect(t, "1 used", list.Count, string(list.Problems[0].Key))

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/diagnosis/hosts"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func TestKeyTimelineSaysWhatChanged(t *testing.T) {
@@ -21,7 +22,7 @@ func TestKeyTimelineSaysWhatChanged(t *testing.T) {
 	m.put("k", same+"mode: reckless\n")
 	m.put("k", same+"mode: reckless\r\n")
 	m.put("k", same+"mode:  reckless\r\n")
-	m.put("k", same+"mode:  reckless\r\n", clientv3.WithLease(must(m.Grant(t.Context(), 600)).ID))
+	m.put("k", same+"mode:  reckless\r\n", clientv3.WithLease(must.Get(m.Grant(t.Context(), 600)).ID))
 	m.put("k", same+"mode:  reckless\r\n")
 	e := get[Explanation](m, "explain/key?name=k")
 	expect(t, "key.exists(key.rewritten) | key.created key.overwritten key.overwritten+line_endings key.overwritten+white_space "+
@@ -58,7 +59,7 @@ func TestRefreshedOutputIsNoNewFailure(t *testing.T) {
 	cause := e.Summary[1].Cause
 	expect(t, "first refresh 29 true true", e.Events[2].Args["output"], cause.Args["output"], cause.Rev == first, cause.Time.Equal(e.Events[2].Time))
 
-	must(m.Compact(t.Context(), last))
+	must.Get(m.Compact(t.Context(), last))
 	cause = get[Explanation](m, "explain/service?name=web").Summary[1].Cause
 	expect(t, "refresh 29 0 1000", cause.Args["output"], cause.Rev, cause.Time.UnixMilli())
 }
@@ -86,14 +87,14 @@ func TestServiceExplanationClaimsNoMoreThanItKnows(t *testing.T) {
 	m, a := startMember(t), discovery.Ref{NS: "default", Svc: "web", ID: "a"}
 	explain := func(who *member, q string) string { return kinds(get[Explanation](who, "explain/service?name="+q)) }
 	m.put(a.InstanceKey(), record)
-	must(m.Delete(t.Context(), a.InstanceKey()))
+	must.Get(m.Delete(t.Context(), a.InstanceKey()))
 	m.put(discovery.ServiceKey(a.NS, a.Svc), `{"dns_ttl":5}`)
 	expect(t, "service.serving instance.absent | service.policy | bound.limit", explain(m, "web/a&limit=1"))
 
 	m.put(discovery.Ref{NS: "default", Svc: "bad", ID: "a"}.InstanceKey(), "not JSON")
 	m.put(discovery.Ref{NS: "default", Svc: "job", ID: "a"}.InstanceKey(), `{"endpoints":"none"}`)
 	m.put(a.InstanceKey(), record)
-	must(m.Compact(t.Context(), m.put(a.HealthKey(), `{"status":"WARNING"}`)))
+	must.Get(m.Compact(t.Context(), m.put(a.HealthKey(), `{"status":"WARNING"}`)))
 	expect(t, "service.serving instance.invalid(service.unreadable) | | bound.compacted", explain(m, "bad"))
 	expect(t, "service.serving service.workers | | bound.compacted", explain(m, "job"))
 	m.put(discovery.Ref{NS: "default", Svc: "odd", ID: "a"}.InstanceKey(), `{"endpoints":"none","consul":{"v":1,"unlisted":true,"addr":"a b"}}`)

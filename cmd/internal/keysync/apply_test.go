@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -71,16 +72,16 @@ func TestAReversalKeepsLaterWrites(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		r.fill("/a/", 5, "old")
 		res, err := r.Apply(t.Context(), r.planUndo("/a/00", 1), nil)
-		r.must(nil, err)
+		must.Do(r.t, err)
 		r.put("/a/001", "theirs")
 		r.put("/a/002", "old")
 		r.put("/a/new", "theirs")
 		p, err := r.PlanUndoSpan(t.Context(), "", r.At(res.Before), r.At(res.Last), Options{})
-		r.must(nil, err)
+		must.Do(r.t, err)
 		if len(p.Skipped) != 1 || p.Skipped[0].Reason != ChangedLater || !slices.Equal(p.Skipped[0].Examples, []string{"/a/001"}) || p.Unchanged != 1 {
 			t.Errorf("the plan skips %+v, and has %d unchanged keys", p.Skipped, p.Unchanged)
 		}
-		r.must(r.Apply(t.Context(), p, nil))
+		must.Have(r.Apply(t.Context(), p, nil))(r.t)
 		r.expect("/a/", map[string]string{"/a/000": "old", "/a/001": "theirs", "/a/002": "old", "/a/003": "old", "/a/004": "old", "/a/new": "theirs"})
 	})
 }
@@ -101,7 +102,7 @@ func TestAWriteBetweenTransactionsMakesTheReversalInexact(t *testing.T) {
 				p := r.planTen()
 				r.onNthWrite(2, func(send func() error) error { c.meanwhile(r); return send() })
 				res, err := r.Apply(t.Context(), p, nil)
-				r.must(nil, err)
+				must.Do(r.t, err)
 				if exact, err := r.ReversesExactly(t.Context(), p, res, Options{}); exact != c.exact || err != nil {
 					t.Errorf("got %t and %v, want %t", exact, err, c.exact)
 				}
@@ -115,9 +116,12 @@ func TestALostResponseIsResolved(t *testing.T) {
 		meanwhile func(r *rig, send func() error)
 		conflict  string
 	}{
-		"applied":                  {meanwhile: func(r *rig, send func() error) { r.must(nil, send()) }},
-		"applied and overwritten":  {meanwhile: func(r *rig, send func() error) { r.must(nil, send()); r.fill("/a/", 4, "new") }},
-		"applied and compacted":    {meanwhile: func(r *rig, send func() error) { r.must(nil, send()); r.compact() }},
+		"applied": {meanwhile: func(r *rig, send func() error) { must.Do(r.t, send()) }},
+		"applied and overwritten": {meanwhile: func(r *rig, send func() error) {
+			must.Do(r.t, send())
+			r.fill("/a/", 4, "new")
+		}},
+		"applied and compacted":    {meanwhile: func(r *rig, send func() error) { must.Do(r.t, send()); r.compact() }},
 		"dropped":                  {meanwhile: func(*rig, func() error) {}},
 		"dropped before a rewrite": {meanwhile: func(r *rig, _ func() error) { r.fill("/b/", 5, ""); r.put("/a/002", "new") }, conflict: "/a/002"},
 	} {
@@ -140,7 +144,7 @@ func TestALostResponseIsResolved(t *testing.T) {
 
 func (r *rig) compact() {
 	r.fill("/noise/", 3, "")
-	r.must(nil, r.client.Compact(r.t.Context(), r.rev()))
+	must.Do(r.t, r.client.Compact(r.t.Context(), r.rev()))
 }
 
 func TestAnOutageLeavesAnUnknownOutcomeAndAWayBack(t *testing.T) {
@@ -200,7 +204,7 @@ func TestAnUnguardedWriteKeepsAConcurrentChange(t *testing.T) {
 		r.put("k", "mistake")
 		p := r.planUndo("k", rev)
 		r.onNthWrite(1, func(send func() error) error { return errors.Join(send(), sdk.ErrUnknownOutcome) })
-		r.must(r.Apply(t.Context(), p, nil))
+		must.Have(r.Apply(t.Context(), p, nil))(r.t)
 		r.expect("k", map[string]string{"k": big})
 	})
 }
@@ -221,7 +225,7 @@ func TestARefusalComesBeforeTheFirstWrite(t *testing.T) {
 		"size":  {func(r *rig) { r.limit(machine.Settings{MaxRequestBytes: 900}) }, ErrValueTooLarge, "/a/000 has 1000 bytes"},
 		"alarm": {func(r *rig) {
 			raise := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: r.member.View().Members[0].ID}
-			r.must(pb.NewMaintenanceClient(r.Conn).Alarm(r.t.Context(), raise))
+			must.Have(pb.NewMaintenanceClient(r.Conn).Alarm(r.t.Context(), raise))(r.t)
 		}, sdk.ErrNoSpace, "NOSPACE"},
 		"permission": {func(r *rig) { r.actAs("/a/00", "/a/new/00") }, nil, ""},
 		"denied":     {func(r *rig) { r.actAs("/a/000", "/a/001", "/a/new/") }, sdk.ErrPermissionDenied, "may not write /a/002"},
@@ -236,7 +240,7 @@ func TestARefusalComesBeforeTheFirstWrite(t *testing.T) {
 				alarms := len(r.member.View().Alarms)
 				res, err := r.Apply(t.Context(), r.planUndo("/a/", rev), nil)
 				if c.kind == nil {
-					r.must(nil, err)
+					must.Do(r.t, err)
 					r.expect("/a/", r.values("/a/", rev))
 				} else if !errors.Is(err, c.kind) || !strings.Contains(err.Error(), c.text) || res.Before != 0 || r.rev() != before || len(r.member.View().Alarms) != alarms {
 					t.Errorf("got %+v and %v at revision %d, want %q at %d", res, err, r.rev(), c.text, before)

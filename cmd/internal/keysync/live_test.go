@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/barrier"
 	"github.com/musterhq/muster/recipes/counter"
 	"github.com/musterhq/muster/recipes/queue"
@@ -77,7 +78,9 @@ func (r *rig) work(name string) *received {
 func (r *rig) enqueue(name string, delay time.Duration, values ...string) {
 	r.t.Helper()
 	for _, v := range values {
-		r.must(queue.New(r.client, name).Put(r.t.Context(), queue.Message{Value: []byte(v + strings.Repeat(".", 2000)), Delay: delay}))
+		must.Have(queue.New(r.client, name).Put(r.t.Context(), queue.Message{
+			Value: []byte(v + strings.Repeat(".", 2000)), Delay: delay,
+		}))(r.t)
 	}
 }
 
@@ -109,7 +112,7 @@ func (r *rig) expectWarning(p *Plan, kind WarningKind, count int) {
 func (r *rig) export(prefix string) *File {
 	r.t.Helper()
 	var text strings.Builder
-	r.must(r.Export(r.t.Context(), &text, prefix, Options{}))
+	must.Have(r.Export(r.t.Context(), &text, prefix, Options{}))(r.t)
 	return r.parse(text.String())
 }
 
@@ -194,7 +197,7 @@ func TestADelayThatEndsBeforeApplyMakesItsItemReady(t *testing.T) {
 		r.clear("/q/")
 		p := r.planUndo("/q/", rev)
 		r.expectItems(got, 20*time.Second)
-		r.must(r.Apply(t.Context(), p, nil))
+		must.Have(r.Apply(t.Context(), p, nil))(r.t)
 		r.expectItems(got, time.Second, "a")
 	})
 }
@@ -215,7 +218,7 @@ func (r *rig) subscribe(name string, from topic.Start) *received {
 func (r *rig) publish(to *topic.Topic, values ...string) {
 	r.t.Helper()
 	for _, v := range values {
-		r.must(to.Publish(r.t.Context(), []byte(v)))
+		must.Have(to.Publish(r.t.Context(), []byte(v)))(r.t)
 	}
 }
 
@@ -231,11 +234,11 @@ func TestALiveTopicIsLeftAlone(t *testing.T) {
 		news := topic.New(r.client, "/app/t", topic.WithMaxCount(2))
 		got := r.subscribe("/app/t", topic.FromNow())
 		r.publish(news, "a", "b")
-		r.must(nil, news.Save(r.t.Context(), "c", topic.Message{Seq: 1, Revision: 2}))
+		must.Do(r.t, news.Save(r.t.Context(), "c", topic.Message{Seq: 1, Revision: 2}))
 		r.put("/app/editor/cursors/bob", "1 2")
 		goBack := mark()
 		r.publish(news, "c")
-		r.must(nil, news.Save(r.t.Context(), "c", topic.Message{Seq: 3, Revision: r.rev()}))
+		must.Do(r.t, news.Save(r.t.Context(), "c", topic.Message{Seq: 3, Revision: r.rev()}))
 		r.put("/app/editor/cursors/bob", "3 4")
 
 		p := goBack()
@@ -272,9 +275,9 @@ func TestAPublisherThatStartsAgainNeitherStopsAnUndoNorSharesANumber(t *testing.
 		r.clear("/t/")
 		r.publish(news, "x")
 		p, err := r.PlanUndoSpan(t.Context(), "/t/", r.At(rev), r.At(rev+1), Options{})
-		r.must(nil, err)
+		must.Do(r.t, err)
 		r.publish(news, "y")
-		r.must(r.Apply(t.Context(), p, nil))
+		must.Have(r.Apply(t.Context(), p, nil))(r.t)
 
 		r.expectSkipped(p.Skipped, NumberTaken, 1)
 		r.expectSkipped(p.Overtaken, NumberTaken, 1)
@@ -291,14 +294,14 @@ func TestCompactedNumbersAreReported(t *testing.T) {
 		f := r.export("/t/")
 		r.clear("/t/")
 		r.put("/other", "")
-		r.must(nil, r.client.Compact(t.Context(), r.rev()))
+		must.Do(r.t, r.client.Compact(t.Context(), r.rev()))
 		r.expectWarning(r.load(f, false), NumbersUnknown, 1)
 	})
 }
 
 func (r *rig) session() *sdk.Session {
 	s, err := sdk.NewSession(r.t.Context(), r.client)
-	r.must(nil, err)
+	must.Do(r.t, err)
 	r.t.Cleanup(func() { _ = s.Close(r.t.Context()) })
 	return s
 }
@@ -314,13 +317,13 @@ func TestCountersBarriersAndSemaphoresAreNotTakenBack(t *testing.T) {
 			}
 		}
 		expectNext(1)
-		r.must(nil, gate.Raise(ctx))
+		must.Do(r.t, gate.Raise(ctx))
 		r.put("/app/setting", "1")
 		rev := r.rev()
 		expectNext(2)
-		r.must(nil, gate.Lower(ctx))
-		r.must(semaphore.New(s, "/app/permits", 2).Acquire(ctx, 1))
-		r.must(barrier.NewDouble(s, "/app/round", 1).Enter(ctx))
+		must.Do(r.t, gate.Lower(ctx))
+		must.Have(semaphore.New(s, "/app/permits", 2).Acquire(ctx, 1))(r.t)
+		must.Have(barrier.NewDouble(s, "/app/round", 1).Enter(ctx))(r.t)
 		r.put("/app/setting", "2")
 
 		p := r.undo("/app/", rev)
@@ -343,7 +346,7 @@ func TestValuesWithANewlineAreNotTakenBack(t *testing.T) {
 		r.put("/app/ids", "5000\n")
 		r.put("/app/gate", "lowered\n")
 		rev := r.rev()
-		r.must(counter.New(r.session(), "/app/ids").Add(t.Context(), 1))
+		must.Have(counter.New(r.session(), "/app/ids").Add(t.Context(), 1))(r.t)
 		r.put("/app/gate", "raised\n")
 
 		if p := r.undo("/app/", rev); len(p.Changes) > 0 {
@@ -355,7 +358,9 @@ func TestValuesWithANewlineAreNotTakenBack(t *testing.T) {
 func TestOverridesComeBackUntilTheirDeadlines(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		drain := func(node, reason string, d time.Duration) {
-			r.must(discovery.SetNodeOverride(t.Context(), r.client, node, discovery.Override{Admin: discovery.AdminDrain, Reason: reason}, d))
+			must.Have(discovery.SetNodeOverride(
+				t.Context(), r.client, node, discovery.Override{Admin: discovery.AdminDrain, Reason: reason}, d,
+			))(r.t)
 		}
 		drain("long", "", time.Hour)
 		drain("replaced", "", time.Hour)
@@ -373,7 +378,7 @@ func TestOverridesComeBackUntilTheirDeadlines(t *testing.T) {
 
 		p := r.planUndo(SystemPrefix, rev)
 		r.put(hostrecord.HostKey("slow"), "new")
-		r.must(r.Apply(t.Context(), p, nil))
+		must.Have(r.Apply(t.Context(), p, nil))(r.t)
 		r.expectSkipped(p.Skipped, Expired, 1)
 		r.expectSkipped(p.Skipped, InUse, 3)
 		r.expectSkipped(p.Overtaken, InUse, 1)
@@ -410,7 +415,7 @@ func TestAnUndoOfLiveRecordsCanStopAtAnyStep(t *testing.T) {
 			r.clear("/app/")
 			p := r.planUndo("/app/", rev)
 			finished, p.batches = steps == p.Transactions(), p.batches[:steps]
-			r.must(r.Apply(t.Context(), p, nil))
+			must.Have(r.Apply(t.Context(), p, nil))(r.t)
 			r.undo("/app/", rev)
 			r.expect("/app/", want)
 		}
@@ -424,7 +429,7 @@ func TestEveryLeasedKeyOfAQueueIsLocal(t *testing.T) {
 		r.enqueue("/q", 0, "a")
 		r.expectItems(got, 500*time.Millisecond, "a")
 		res, err := r.client.Get(t.Context(), "/q/", sdk.WithPrefix())
-		r.must(nil, err)
+		must.Do(r.t, err)
 		for _, kv := range res.KVs {
 			if IsLocal(kv.Key) != (kv.Lease != 0) {
 				t.Errorf("IsLocal(%q) is %t, and its lease is %d", kv.Key, IsLocal(kv.Key), kv.Lease)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -50,7 +51,7 @@ func (now modelState) towards(want modelState, prefix string, prune, system bool
 // stored reads the state as Consul's API and etcd's API together show it.
 func (r *rig) stored() modelState {
 	res, err := r.client.Get(r.t.Context(), "", sdk.WithPrefix())
-	r.must(nil, err)
+	must.Do(r.t, err)
 	all, s := map[string]sdk.KV{}, modelState{}
 	for _, kv := range res.KVs {
 		all[kv.Key] = kv
@@ -105,7 +106,7 @@ func (m *modelRun) write(key string, e modelEntry) {
 	if e.flags != 0 {
 		ops = append(ops, sdk.OpPut(flagsPrefix+key, fmt.Append(nil, e.flags)))
 	}
-	m.must(m.client.Txn(m.t.Context(), sdk.Txn{Then: ops}))
+	must.Have(m.client.Txn(m.t.Context(), sdk.Txn{Then: ops}))(m.t)
 	m.now[key] = e
 }
 
@@ -124,7 +125,7 @@ func (m *modelRun) step(s modeltest.Step) error {
 		maps.DeleteFunc(m.now, func(k string, _ modelEntry) bool { return strings.HasPrefix(k, key) })
 	case kind == 10:
 		m.h.Logf("revoke the lease")
-		m.must(nil, m.client.Revoke(m.t.Context(), m.lease))
+		must.Do(m.t, m.client.Revoke(m.t.Context(), m.lease))
 		m.lease = m.grant()
 		maps.DeleteFunc(m.now, func(_ string, e modelEntry) bool { return e.leased })
 	case kind == 11:
@@ -145,7 +146,7 @@ func (m *modelRun) sync(prefix string, rev int64, viaFile, prune, system bool, f
 	prune = prune || !viaFile
 	if viaFile {
 		var file strings.Builder
-		m.must(m.Export(ctx, &file, prefix, Options{Revision: rev, System: system}))
+		must.Have(m.Export(ctx, &file, prefix, Options{Revision: rev, System: system}))(m.t)
 		maps.DeleteFunc(want, func(_ string, e modelEntry) bool { return e.leased })
 		plan = func() (*Plan, error) { return m.PlanImport(ctx, m.parse(file.String()), prune, o) }
 	}

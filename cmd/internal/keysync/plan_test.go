@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -29,7 +30,7 @@ func TestThePreviewNamesWhatIsSkippedAndUnexpected(t *testing.T) {
 		r.put("/m/items/1", "not a queue")
 		r.put("/muster/v1/x", "1")
 		r.put("/mail/\x1b[2J", "\x1b[2J")
-		r.must(queue.New(r.client, "/m/jobs").Put(t.Context(), queue.Message{Value: []byte("done")}))
+		must.Have(queue.New(r.client, "/m/jobs").Put(t.Context(), queue.Message{Value: []byte("done")}))(r.t)
 		rev := r.rev()
 		r.clear("/m")
 		r.put("/m/session", "live", sdk.WithLease(lease))
@@ -71,9 +72,9 @@ func TestKeysThatConsulsSessionsHoldAreLeftAlone(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		acquire := func(key, id string, s consulstate.Session) {
 			l, _ := consulstate.Lock{}.Acquire(id, s)
-			r.must(r.client.Txn(t.Context(), sdk.Txn{Then: []sdk.Op{
+			must.Have(r.client.Txn(t.Context(), sdk.Txn{Then: []sdk.Op{
 				sdk.OpPut(key, []byte(id)), sdk.OpPut(keyspace.ConsulLocks+key, consulstate.Encode(l)),
-			}}))
+			}}))(r.t)
 		}
 		acquire("db/leader", "a", consulstate.Session{})
 		acquire("db/durable", "a", consulstate.Session{})
@@ -102,7 +103,7 @@ func TestKeysThatConsulsSessionsHoldAreLeftAlone(t *testing.T) {
 func (r *rig) putV2Dir(key string, lease int64) {
 	op := opPut(key, nil)
 	machine.OriginSet.MarkPut(op.GetRequestPut()).Lease = lease
-	r.must(r.txn(r.t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{op}}))
+	must.Have(r.txn(r.t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{op}}))(r.t)
 }
 
 func TestTheContentsOfAV2DirectoryExpireWithIt(t *testing.T) {
@@ -114,7 +115,7 @@ func TestTheContentsOfAV2DirectoryExpireWithIt(t *testing.T) {
 		r.put("/d/ended/sub/k", "1")
 		r.put("/d/live/k", "1")
 		rev := r.rev()
-		r.must(nil, r.client.Revoke(t.Context(), ended))
+		must.Do(r.t, r.client.Revoke(t.Context(), ended))
 		r.clear("/d/live/k")
 		r.clear("/d/empty/")
 		r.putV2Dir("/d/young/", r.grant())
@@ -144,11 +145,11 @@ func TestAV2DirectoryNeverDisappearsDuringAnUndo(t *testing.T) {
 		rev := r.fill("/d/", 2, "1")
 		r.clear("/d/")
 		r.putV2Dir("/d/", 0) // as the v2 API does when it deletes a directory's last key
-		r.must(r.Apply(t.Context(), r.planUndo("/", rev), func(done int) {
+		must.Have(r.Apply(t.Context(), r.planUndo("/", rev), func(done int) {
 			if len(r.values("/d/", 0)) == 0 {
 				t.Errorf("the directory is gone after %d changes", done)
 			}
-		}))
+		}))(r.t)
 		r.expect("/d/", r.values("/d/", rev))
 	})
 }
@@ -176,7 +177,7 @@ func TestAReadStaysAtOneRevisionWhenItIsResumedOrPaged(t *testing.T) {
 		rev := r.fill("/a/", 40, strings.Repeat("v", 20<<10))
 		export := func(o Options) string {
 			var file strings.Builder
-			r.must(r.Export(t.Context(), &file, "/a/", o))
+			must.Have(r.Export(t.Context(), &file, "/a/", o))(r.t)
 			return file.String()
 		}
 		want, opened := export(Options{}), 0
@@ -250,7 +251,7 @@ func TestAConsulImportPrunesOnlyConsulsKeysAndMoves(t *testing.T) {
 			t.Errorf("got %v, want %v", got, want)
 		}
 		f := r.parse(export)
-		r.must(nil, errors.Join(f.Restrict("app/"), f.Move("/new/")))
+		must.Do(r.t, errors.Join(f.Restrict("app/"), f.Move("/new/")))
 		if p := r.load(f, true); !reflect.DeepEqual(p.Warnings, []Warning{{Kind: FlagsDropped, Count: 1}}) || p.Folder() != "/new/" {
 			t.Errorf("the plan is %+v", p)
 		}
@@ -270,7 +271,7 @@ func TestASpanDoesNotReviveAKeyThatWasDeletedAgain(t *testing.T) {
 		compared := r.rev()
 		plan := func(o Options) *Plan {
 			p, err := r.PlanUndoSpan(t.Context(), "/a/", past, until, o)
-			r.must(nil, err)
+			must.Do(r.t, err)
 			return p
 		}
 		first := plan(Options{})
@@ -302,8 +303,8 @@ func TestASpanOfAnotherClusterComparesContents(t *testing.T) {
 		r.fill("/a/", 2, "bad")
 		r.put("/a/001", "theirs")
 		p, err := r.PlanUndoSpan(t.Context(), "/a/", past.Unrelated(), until.Unrelated(), Options{})
-		r.must(nil, err)
-		r.must(r.Apply(t.Context(), p, nil))
+		must.Do(r.t, err)
+		must.Have(r.Apply(t.Context(), p, nil))(r.t)
 		r.expect("/a/", map[string]string{"/a/000": "good", "/a/001": "theirs"})
 	})
 }
@@ -339,7 +340,7 @@ func TestAQuotaOverConsulsFlagsIsChecked(t *testing.T) {
 			r.propose(machine.SetQuota, machine.PrefixQuota{Prefix: SystemPrefix, Limit: c.limit}.Encode())
 			f := r.parse(`[{"key": "a/1", "flags": 10, "value": null}, {"key": "a/2", "flags": 10, "value": null}]`)
 			p, err := r.PlanImport(t.Context(), f, false, Options{})
-			r.must(nil, err)
+			must.Do(r.t, err)
 			if _, err = r.Apply(t.Context(), p, nil); (p.Refusal != nil) != c.refused || errors.Is(err, sdk.ErrQuotaExceeded) != c.refused {
 				t.Errorf("%+v: the refusal is %v, and the error is %v", c, p.Refusal, err)
 			}

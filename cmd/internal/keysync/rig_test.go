@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -71,18 +72,11 @@ func withRig(t *testing.T, test func(*testing.T, *rig)) {
 	synctest.Test(t, func(t *testing.T) { test(t, newRig(t)) })
 }
 
-func (r *rig) must(_ any, err error) {
-	r.t.Helper()
-	if err != nil {
-		r.t.Fatal(err)
-	}
-}
-
 func (r *rig) propose(kind machine.Kind, body []byte) {
 	r.t.Helper()
 	res, err := r.member.Propose(r.t.Context(), kind, body, "", 0)
-	r.must(nil, err)
-	r.must(nil, res.Err)
+	must.Do(r.t, err)
+	must.Do(r.t, res.Err)
 }
 
 func (r *rig) limit(s machine.Settings) { r.propose(machine.SetSettings, s.Encode()) }
@@ -91,7 +85,7 @@ func (r *rig) rev() int64 { return r.member.View().KV.Rev() }
 
 func (r *rig) put(key, value string, opts ...sdk.Option) {
 	r.t.Helper()
-	r.must(r.client.Put(r.t.Context(), key, []byte(value), opts...))
+	must.Have(r.client.Put(r.t.Context(), key, []byte(value), opts...))(r.t)
 }
 
 // fill writes n keys under prefix, and returns the revision after that.
@@ -105,13 +99,13 @@ func (r *rig) fill(prefix string, n int, value string) int64 {
 
 func (r *rig) clear(prefix string) {
 	r.t.Helper()
-	r.must(r.client.Delete(r.t.Context(), prefix, sdk.WithPrefix()))
+	must.Have(r.client.Delete(r.t.Context(), prefix, sdk.WithPrefix()))(r.t)
 }
 
 func (r *rig) grant() int64 {
 	r.t.Helper()
 	l, err := r.client.Grant(r.t.Context(), 1000*time.Hour)
-	r.must(nil, err)
+	must.Do(r.t, err)
 	return l.ID
 }
 
@@ -119,7 +113,7 @@ func (r *rig) grant() int64 {
 func (r *rig) values(prefix string, rev int64) map[string]string {
 	r.t.Helper()
 	res, err := r.client.Get(r.t.Context(), prefix, sdk.WithPrefix(), sdk.WithRev(rev))
-	r.must(nil, err)
+	must.Do(r.t, err)
 	values := map[string]string{}
 	for _, kv := range res.KVs {
 		values[kv.Key] = string(kv.Value)
@@ -137,28 +131,28 @@ func (r *rig) expect(prefix string, want map[string]string) {
 func (r *rig) planUndo(prefix string, rev int64) *Plan {
 	r.t.Helper()
 	p, err := r.PlanUndo(r.t.Context(), prefix, r.At(rev), Options{})
-	r.must(nil, err)
+	must.Do(r.t, err)
 	return p
 }
 
 func (r *rig) undo(prefix string, rev int64) *Plan {
 	r.t.Helper()
 	p := r.planUndo(prefix, rev)
-	r.must(r.Apply(r.t.Context(), p, nil))
+	must.Have(r.Apply(r.t.Context(), p, nil))(r.t)
 	return p
 }
 
 func (r *rig) parse(text string) *File {
 	r.t.Helper()
 	f, err := Parse(strings.NewReader(text))
-	r.must(nil, err)
+	must.Do(r.t, err)
 	return f
 }
 
 func (r *rig) load(f *File, prune bool) *Plan {
 	r.t.Helper()
 	p, err := r.PlanImport(r.t.Context(), f, prune, Options{})
-	r.must(nil, err)
-	r.must(r.Apply(r.t.Context(), p, nil))
+	must.Do(r.t, err)
+	must.Have(r.Apply(r.t.Context(), p, nil))(r.t)
 	return p
 }

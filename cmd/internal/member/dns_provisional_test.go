@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/dnsserver/records"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -34,33 +35,26 @@ func newRestartTest(t *testing.T, members int) (*restartTest, *clientv3.Client) 
 	r := &restartTest{t, c, c.Members[0]}
 	ctx, endpoints := t.Context(), []string{r.first.URL(r.first.Client)}
 	client, err := sdk.Open(ctx, sdk.Config{Endpoints: endpoints})
-	r.must(nil, err)
+	must.Do(r, err)
 	defer client.Close()
 	etcd, err := clientv3.New(clientv3.Config{Endpoints: endpoints})
-	r.must(nil, err)
+	must.Do(r, err)
 	t.Cleanup(func() { etcd.Close() })
 
 	db := discovery.Instance{
 		NS: "default", Svc: "db", ID: "a", Node: "h1",
 		Endpoints: []discovery.Endpoint{{Name: "sql", Proto: "tcp", Addr: "127.0.0.9", Port: 5432}},
 	}
-	r.must(client.Txn(ctx, sdk.Txn{Then: []sdk.Op{
+	must.Have(client.Txn(ctx, sdk.Txn{Then: []sdk.Op{
 		sdk.OpPut(db.Ref().InstanceKey(), db.Encode()),
 		sdk.OpPut(linkstate.NameKey, []byte("us")),
 		sdk.OpPut(linkstate.Key("eu", db.Ref().InstanceKey()), db.Encode()),
 		sdk.OpPut(linkstate.CursorKey("eu"), linkstate.Cursor{Heard: time.Now()}.Encode()),
-	}}))
-	r.must(nil, records.Set(ctx, client, "note.example.", "TXT", 0, "hello"))
-	r.must(nil, records.Set(ctx, client, "out."+defaultZone, "CNAME", 0, "other.test."))
-	r.must(nil, records.Set(ctx, client, "dangling."+defaultZone, "CNAME", 0, "none.svc."+defaultZone))
+	}}))(r)
+	must.Do(r, records.Set(ctx, client, "note.example.", "TXT", 0, "hello"))
+	must.Do(r, records.Set(ctx, client, "out."+defaultZone, "CNAME", 0, "other.test."))
+	must.Do(r, records.Set(ctx, client, "dangling."+defaultZone, "CNAME", 0, "none.svc."+defaultZone))
 	return r, etcd
-}
-
-func (r *restartTest) must(_ any, err error) {
-	r.Helper()
-	if err != nil {
-		r.Fatal(err)
-	}
 }
 
 // lookUp returns the first reply to a query such as "A db.svc": "current", "stale" or an rcode.
@@ -72,7 +66,7 @@ func (r *restartTest) lookUp(network, query string) string {
 	}
 	question := new(dns.Msg).SetQuestion(name, dns.StringToType[qtype]).SetEdns0(1232, false)
 	var reply *dns.Msg
-	r.must(nil, cluster.Poll(r.Context(), 20*time.Second, time.Millisecond, func() (err error) {
+	must.Do(r, cluster.Poll(r.Context(), 20*time.Second, time.Millisecond, func() (err error) {
 		reply, _, err = (&dns.Client{Net: network}).Exchange(question, r.first.DNS)
 		return err
 	}))
@@ -121,9 +115,9 @@ func (r *restartTest) isolate() {
 
 func TestRestartedMemberGivesOnlyPositiveAnswersAtOnce(t *testing.T) {
 	r, etcd := newRestartTest(t, 3)
-	r.must(etcd.UserAdd(t.Context(), "root", "secret"))
-	r.must(etcd.UserGrantRole(t.Context(), "root", "root"))
-	r.must(etcd.AuthEnable(t.Context()))
+	must.Have(etcd.UserAdd(t.Context(), "root", "secret"))(r)
+	must.Have(etcd.UserGrantRole(t.Context(), "root", "root"))(r)
+	must.Have(etcd.AuthEnable(t.Context()))(r)
 	r.isolate()
 
 	for range 2 { // after SIGTERM, and then after SIGKILL
@@ -151,7 +145,7 @@ func TestProvisionalDataIsRecentAndOnlyForDNS(t *testing.T) {
 	launch := func(age time.Duration) {
 		r.first.Kill()
 		confirmed := binary.BigEndian.AppendUint64(nil, uint64(time.Now().Add(-age).UnixNano()))
-		r.must(nil, os.WriteFile(filepath.Join(r.first.Dir, datadir.Lock), confirmed, 0o600))
+		must.Do(r, os.WriteFile(filepath.Join(r.first.Dir, datadir.Lock), confirmed, 0o600))
 		r.first.Launch(t)
 	}
 	for _, age := range []time.Duration{maxProvisionalAge + time.Second, -time.Hour} {
@@ -175,12 +169,12 @@ func (r *restartTest) wantUnavailable(method, path, body string) {
 	ctx, cancel := context.WithTimeout(r.Context(), 300*time.Millisecond)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, method, r.first.URL(r.first.Client)+path, strings.NewReader(body))
-	r.must(nil, err)
+	must.Do(r, err)
 	response, err := http.DefaultClient.Do(request)
 	if ctx.Err() != nil {
 		return
 	}
-	r.must(nil, err)
+	must.Do(r, err)
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusServiceUnavailable {
 		r.Errorf("%s: got %s, want 503", path, response.Status)

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/dnsserver/records"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -31,7 +32,7 @@ func newRig(tb testing.TB) rig {
 	r := rig{tb, Cluster{mustertest.Start(tb, 1).Client(), time.Minute}}
 	for _, name := range users {
 		add := &pb.AuthUserAddRequest{Name: name, Options: &authpb.UserAddOptions{NoPassword: true}}
-		must[*pb.AuthUserAddResponse](tb)(r.auth().UserAdd(tb.Context(), add))
+		must.Have(r.auth().UserAdd(tb.Context(), add))(tb)
 	}
 	return r
 }
@@ -51,7 +52,7 @@ func (r rig) plan(text string) *Plan {
 	if err != nil {
 		r.Fatalf("%v in\n%s", err, text)
 	}
-	return must[*Plan](r)(r.Plan(r.Context(), f, Options{Prune: true}))
+	return must.Have(r.Plan(r.Context(), f, Options{Prune: true}))(r)
 }
 
 // disturb makes random changes without this package. The cluster refuses some, such as nested quotas.
@@ -113,7 +114,7 @@ func rights(s sections) (allowed []string) {
 // Each round returns a random cluster to an earlier state, in runs that stop after their first step.
 func TestRandomClustersArePrintedAndRestored(t *testing.T) {
 	r := newRig(t)
-	current := func() []string { return rights(must[*state](t)(r.read(t.Context(), nil)).sections) }
+	current := func() []string { return rights(must.Have(r.read(t.Context(), nil))(t).sections) }
 	earlier := []string{r.print()}
 	for seed := range uint64(15) {
 		random := rand.New(rand.NewPCG(seed, 0))
@@ -125,7 +126,7 @@ func TestRandomClustersArePrintedAndRestored(t *testing.T) {
 
 		want := pick(random, earlier...)
 		earlier = append(earlier, printed)
-		after := rights(must[*File](t)(Parse(strings.NewReader(want))).sections)
+		after := rights(must.Have(Parse(strings.NewReader(want)))(t).sections)
 		both := MissingFrom(after, MissingFrom(after, current()))
 		for p := r.plan(want); len(p.Changes) > 0; {
 			ctx, stop := context.WithCancel(t.Context())
@@ -158,7 +159,7 @@ func TestALeaverAndANewcomerGetNoRightThatTheyHaveInNeitherVersion(t *testing.T)
 	}
 	for _, text := range []string{file("b/", "ann"), file("c/", "bob")} {
 		err := r.Apply(t.Context(), r.plan(text), func(done int) {
-			now := rights(must[*state](t)(r.read(t.Context(), nil)).sections)
+			now := rights(must.Have(r.read(t.Context(), nil))(t).sections)
 			if extra := MissingFrom(now, []string{"ann reads b/", "bob reads c/"}); len(extra) > 0 {
 				t.Errorf("after step %d: %q", done, extra)
 			}

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 const sample = `version: 1
@@ -38,18 +39,8 @@ func framed(sections string) io.Reader {
 	return strings.NewReader("version: 1\n" + sections + "\nend: true\n")
 }
 
-func must[T any](tb testing.TB) func(T, error) T {
-	return func(v T, err error) T {
-		tb.Helper()
-		if err != nil {
-			tb.Fatal(err)
-		}
-		return v
-	}
-}
-
 func TestAFileMeansTheSameHoweverItIsSaved(t *testing.T) {
-	want := must[*File](t)(Parse(strings.NewReader(sample)))
+	want := must.Have(Parse(strings.NewReader(sample)))(t)
 	crlf := strings.ReplaceAll(sample, "\n", "\r\n")
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(crlf, ""), "\x00") + "\x00"
 	for _, text := range []string{crlf, "\ufeff" + sample, "\ufeff" + crlf, utf16, strings.TrimSpace(sample)} {
@@ -173,7 +164,7 @@ func TestUsualRolesArePrintedWithTheirPurpose(t *testing.T) {
 		{"for: viewer", "prefix: [docs/]"},
 		{"for: metrics", "publish: [c/]"},
 	} {
-		f := must[*File](t)(Parse(framed("roles:\n  r:" + want.block())))
+		f := must.Have(Parse(framed("roles:\n  r:" + want.block())))(t)
 		if got := printRole(f.roles["r"]); got != want.block() {
 			t.Errorf("got%s\nwant%s", got, want.block())
 		}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // newPlanner returns a planner for a file's sections and a fixed cluster, in which client:anne calls.
@@ -38,7 +39,7 @@ func newPlanner(t *testing.T, text string) *planner {
 		add(enroll.Client, token, token, "", "shop")
 	}
 
-	want := must[*File](t)(Parse(strings.NewReader("version: 1\n" + text + "\nend: true\n")))
+	want := must.Have(Parse(strings.NewReader("version: 1\n" + text + "\nend: true\n")))(t)
 	return &planner{have: have, want: want, plan: EmptyPlan()}
 }
 

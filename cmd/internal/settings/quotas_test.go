@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -19,9 +20,9 @@ func TestAnAuditorNeedsAMemberThatListsAllQuotas(t *testing.T) {
 	ctx, m := t.Context(), membertest.Open(t)
 	root := Cluster{Client: m.EnableAuth(t, "review"), Timeout: time.Minute}
 	grant := &pb.AuthRoleGrantPermissionRequest{Name: "review", Perm: auth.AuditPermission()}
-	must[*pb.AuthRoleGrantPermissionResponse](t)(root.auth().RoleGrantPermission(ctx, grant))
+	must.Have(root.auth().RoleGrantPermission(ctx, grant))(t)
 	quota := &musterpb.PrefixQuota{Prefix: []byte("shop/"), LimitBytes: 1000, LimitKeys: 10}
-	must[*musterpb.PrefixQuotas](t)(root.quota().QuotaSet(ctx, quota))
+	must.Have(root.quota().QuotaSet(ctx, quota))(t)
 
 	auditor := Cluster{Client: m.Login(t, "review"), Timeout: time.Minute}
 	var s state

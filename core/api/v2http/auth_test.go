@@ -9,6 +9,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func TestUsersAccessOnlyPermittedPaths(t *testing.T) {
@@ -17,18 +19,12 @@ func TestUsersAccessOnlyPermittedPaths(t *testing.T) {
 	users := pb.NewAuthClient(m.conn)
 	m.put(t, "/pub/x", "1")
 	m.put(t, "/one", "1")
-	must := func(_ any, err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	grant := func(kind authpb.Permission_Type, key, end string) {
 		t.Helper()
 		p := &authpb.Permission{PermType: kind, Key: []byte(key), RangeEnd: []byte(end)}
-		must(users.RoleGrantPermission(t.Context(), &pb.AuthRoleGrantPermissionRequest{Name: "r", Perm: p}))
+		must.Have(users.RoleGrantPermission(t.Context(), &pb.AuthRoleGrantPermissionRequest{Name: "r", Perm: p}))(t)
 	}
-	must(users.RoleAdd(t.Context(), &pb.AuthRoleAddRequest{Name: "r"}))
+	must.Have(users.RoleAdd(t.Context(), &pb.AuthRoleAddRequest{Name: "r"}))(t)
 	grant(authpb.Permission_READ, "/pub/", "/pub0")
 	grant(authpb.Permission_READWRITE, "/pub/w/", "/pub/w0")
 	grant(authpb.Permission_READWRITE, "/one", "")
@@ -37,12 +33,12 @@ func TestUsersAccessOnlyPermittedPaths(t *testing.T) {
 	}
 	m.put(t, "/dir/secret", "1")
 	m.put(t, "/dir", "hidden by the directory")
-	must(users.RoleAdd(t.Context(), &pb.AuthRoleAddRequest{Name: "root"}))
+	must.Have(users.RoleAdd(t.Context(), &pb.AuthRoleAddRequest{Name: "root"}))(t)
 	for name, role := range map[string]string{"root": "root", "alice": "r"} {
-		must(users.UserAdd(t.Context(), &pb.AuthUserAddRequest{Name: name, Password: name + "pw"}))
-		must(users.UserGrantRole(t.Context(), &pb.AuthUserGrantRoleRequest{User: name, Role: role}))
+		must.Have(users.UserAdd(t.Context(), &pb.AuthUserAddRequest{Name: name, Password: name + "pw"}))(t)
+		must.Have(users.UserGrantRole(t.Context(), &pb.AuthUserGrantRoleRequest{User: name, Role: role}))(t)
 	}
-	must(users.AuthEnable(t.Context(), &pb.AuthEnableRequest{}))
+	must.Have(users.AuthEnable(t.Context(), &pb.AuthEnableRequest{}))(t)
 
 	for _, tt := range []struct {
 		who, method, path string

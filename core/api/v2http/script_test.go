@@ -17,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster/core/api/v2http"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // A scripted is a v2 handler that is backed by an in-memory member. A test can make the handler's
@@ -48,16 +49,9 @@ func withScript(t *testing.T, test func(*scripted)) {
 		defer conn.Close()
 		s := &scripted{T: t, ClientConn: conn}
 		h := v2http.New(v2http.Config{Conn: s, Own: conn, Status: func() v2http.Status { return v2http.Status{} }})
-		s.must(nil, h.Register(func(pattern string, h http.Handler) error { s.mux.Handle(pattern, h); return nil }))
+		must.Do(s, h.Register(func(pattern string, h http.Handler) error { s.mux.Handle(pattern, h); return nil }))
 		test(s)
 	})
-}
-
-func (s *scripted) must(_ any, err error) {
-	s.Helper()
-	if err != nil {
-		s.Fatal(err)
-	}
 }
 
 func (s *scripted) kv() pb.KVClient { return pb.NewKVClient(s.ClientConn) }

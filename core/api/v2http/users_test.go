@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // withoutPasswords removes the password from a request and appends the password to *sent. This
@@ -51,7 +52,7 @@ func TestRoleChangeIsStoredUnlessRejected(t *testing.T) {
 			DELETE auth/users => 405 …
 			DELETE auth/roles/r => 200
 			PUT auth/roles/z {"role":"z"} => 201 …`)
-		s.must(pb.NewAuthClient(s).RoleAdd(s.Context(), &pb.AuthRoleAddRequest{Name: "root"}))
+		must.Have(pb.NewAuthClient(s).RoleAdd(s.Context(), &pb.AuthRoleAddRequest{Name: "root"}))(s)
 		s.play(`
 			DELETE auth/roles/root => 403 …
 			GET auth/roles => 200 {roles:[{role:root,permissions:{kv:{read:[/*],write:[/*]}}},{role:z,permissions:{kv:{read:[],write:[]}}}]}`)
@@ -166,7 +167,7 @@ func TestSwapIsAtomicWithSingleKeyPermission(t *testing.T) {
 				return rpctypes.ErrGRPCPermissionDenied
 			case !overtaken:
 				overtaken = true
-				s.must(s.kv().Put(s.Context(), &pb.PutRequest{Key: []byte("/d/a"), Value: []byte("2")}))
+				must.Have(s.kv().Put(s.Context(), &pb.PutRequest{Key: []byte("/d/a"), Value: []byte("2")}))(s)
 			}
 			return nil
 		}

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func TestAReplacedValueIsThePreviousNodeOfOneEventOnly(t *testing.T) {
@@ -34,8 +36,8 @@ func TestAWatchIgnoresNeighboursAndIsCountedWhileItWaits(t *testing.T) {
 	withScript(t, func(s *scripted) {
 		go s.play("GET keys/a?wait=true&recursive=true => 200 {action:set,node:{key:/a/b,…")
 		synctest.Wait()
-		s.must(s.kv().Put(s.Context(), &pb.PutRequest{Key: []byte("/a//no path")}))
-		s.must(s.kv().DeleteRange(s.Context(), &pb.DeleteRangeRequest{Key: []byte("/a//no path")}))
+		must.Have(s.kv().Put(s.Context(), &pb.PutRequest{Key: []byte("/a//no path")}))(s)
+		must.Have(s.kv().DeleteRange(s.Context(), &pb.DeleteRangeRequest{Key: []byte("/a//no path")}))(s)
 		s.play(`
 			PUT keys/a-b => 201 …
 			GET stats/store => 200 …watchers:1}
@@ -47,7 +49,7 @@ func TestAWatchIgnoresNeighboursAndIsCountedWhileItWaits(t *testing.T) {
 
 func TestDeletingDirectoryOfInvalidPathsIsReported(t *testing.T) {
 	withScript(t, func(s *scripted) {
-		s.must(s.kv().Put(s.Context(), &pb.PutRequest{Key: []byte("/d//x")}))
+		must.Have(s.kv().Put(s.Context(), &pb.PutRequest{Key: []byte("/d//x")}))(s)
 		s.play(`
 			DELETE keys/d?recursive=true => 200 …
 			GET keys/d?wait=true&waitIndex=1 => 200 {action:delete,node:{key:/d,dir:true,…`)
@@ -66,7 +68,7 @@ func TestDeletionShowsPreviousNodeUntilCompacted(t *testing.T) {
 				s.play(r + " => 20…")
 			}
 			s.play(watch + c.before)
-			s.must(s.kv().Compact(s.Context(), &pb.CompactionRequest{Revision: 4}))
+			must.Have(s.kv().Compact(s.Context(), &pb.CompactionRequest{Revision: 4}))(s)
 			s.play(watch + c.after)
 			s.play("GET keys/d?wait=true&waitIndex=3 => 400 {errorCode:401,…[4/3],index:5}")
 			s.play("GET keys/d?wait=true&stream=true&waitIndex=1 => 400 {errorCode:401,…[4/1],index:5}")

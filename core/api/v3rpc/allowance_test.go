@@ -26,11 +26,11 @@ import (
 // access the keys from "a" to "z".
 func (a *authFixture) addUsers() {
 	a.Helper()
-	must(a.T, a.auth.RoleAdd, a.Context(), &pb.AuthRoleAddRequest{Name: "app"})
+	mustCall(a.T, a.auth.RoleAdd, a.Context(), &pb.AuthRoleAddRequest{Name: "app"})
 	a.grant(a.Context(), "a", "z")
 	for name, role := range map[string]string{"root": "root", "heavy": "app", "light": "app"} {
-		must(a.T, a.auth.UserAdd, a.Context(), &pb.AuthUserAddRequest{Name: name, Password: name + "'s"})
-		must(a.T, a.auth.UserGrantRole, a.Context(), &pb.AuthUserGrantRoleRequest{User: name, Role: role})
+		mustCall(a.T, a.auth.UserAdd, a.Context(), &pb.AuthUserAddRequest{Name: name, Password: name + "'s"})
+		mustCall(a.T, a.auth.UserGrantRole, a.Context(), &pb.AuthUserGrantRoleRequest{User: name, Role: role})
 	}
 	a.enable()
 }
@@ -138,7 +138,7 @@ func TestARenewalOvertakesAnotherUsersFlood(t *testing.T) {
 			return s
 		}
 		heavy, light := a.as("heavy"), a.as("light")
-		must(t, pb.NewLeaseClient(conn).LeaseGrant, light, &pb.LeaseGrantRequest{ID: 2, TTL: 5})
+		mustCall(t, pb.NewLeaseClient(conn).LeaseGrant, light, &pb.LeaseGrantRequest{ID: 2, TTL: 5})
 		const most = fewRenewals + maxAccountRenewals
 		for range most + 100 {
 			renew(heavy, 1)
@@ -158,7 +158,7 @@ func TestListingLeasesWithAuthNeedsSlot(t *testing.T) {
 		n := newFakeNode(t, machine.Config{})
 		a := serveUsers(t, n, n)
 		heavy, leases := a.as("heavy"), pb.NewLeaseClient(a.conn)
-		must(t, leases.LeaseGrant, heavy, &pb.LeaseGrantRequest{ID: 1, TTL: 5})
+		mustCall(t, leases.LeaseGrant, heavy, &pb.LeaseGrantRequest{ID: 1, TTL: 5})
 		leave, err := a.server.limits.scans.Enter(t.Context(), "heavy")
 		if err != nil {
 			t.Fatal(err)
@@ -200,7 +200,7 @@ func TestSlowWritesLeaveMostOfTheTimeToOtherWriters(t *testing.T) {
 		heavy, light := a.as("heavy"), a.as("light")
 		const keys = 700
 		for i := range keys {
-			must(t, a.kv.Put, heavy, &pb.PutRequest{Key: fmt.Append(nil, "a/", i)})
+			mustCall(t, a.kv.Put, heavy, &pb.PutRequest{Key: fmt.Append(nil, "a/", i)})
 		}
 		slow := &pb.TxnRequest{Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("b")}}}}}
 		for range slowWork/keyWork/keys + 1 {
@@ -226,7 +226,9 @@ func TestSlowWritesLeaveMostOfTheTimeToOtherWriters(t *testing.T) {
 			}
 			return n.txns.Load() - before
 		}
-		if got := count(func() { must(t, a.kv.Put, light, &pb.PutRequest{Key: []byte("c")}) }); got < 9 || got > 11 {
+		if got := count(func() {
+			mustCall(t, a.kv.Put, light, &pb.PutRequest{Key: []byte("c")})
+		}); got < 9 || got > 11 {
 			t.Errorf("%d slow writes beside another writer, want about 10", got)
 		}
 		<-time.After(2 * otherWritersWindow)

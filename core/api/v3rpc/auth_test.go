@@ -50,29 +50,29 @@ func newAuthFixture(t *testing.T) *authFixture {
 	leases := pb.NewLeaseClient(conn)
 	ctx := t.Context()
 	for _, name := range []string{"root", "alice", "bob"} {
-		must(t, a.auth.UserAdd, ctx, &pb.AuthUserAddRequest{Name: name, Password: name + "'s"})
+		mustCall(t, a.auth.UserAdd, ctx, &pb.AuthUserAddRequest{Name: name, Password: name + "'s"})
 	}
-	must(t, a.auth.UserGrantRole, ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
-	must(t, a.auth.RoleAdd, ctx, &pb.AuthRoleAddRequest{Name: "app"})
+	mustCall(t, a.auth.UserGrantRole, ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
+	mustCall(t, a.auth.RoleAdd, ctx, &pb.AuthRoleAddRequest{Name: "app"})
 	a.grant(ctx, "a/", "a0")
-	must(t, a.auth.UserGrantRole, ctx, &pb.AuthUserGrantRoleRequest{User: "alice", Role: "app"})
+	mustCall(t, a.auth.UserGrantRole, ctx, &pb.AuthUserGrantRoleRequest{User: "alice", Role: "app"})
 	for id, key := range map[int64]string{1: "z", 2: "a/leased"} {
-		must(t, leases.LeaseGrant, ctx, &pb.LeaseGrantRequest{ID: id, TTL: 600})
-		must(t, a.kv.Put, ctx, &pb.PutRequest{Key: []byte(key), Value: []byte("v"), Lease: id})
+		mustCall(t, leases.LeaseGrant, ctx, &pb.LeaseGrantRequest{ID: id, TTL: 600})
+		mustCall(t, a.kv.Put, ctx, &pb.PutRequest{Key: []byte(key), Value: []byte("v"), Lease: id})
 	}
 	return a
 }
 
 func (a *authFixture) grant(ctx context.Context, from, to string) {
 	a.Helper()
-	must(a.T, a.auth.RoleGrantPermission, ctx, &pb.AuthRoleGrantPermissionRequest{
+	mustCall(a.T, a.auth.RoleGrantPermission, ctx, &pb.AuthRoleGrantPermissionRequest{
 		Name: "app", Perm: &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte(from), RangeEnd: []byte(to)},
 	})
 }
 
 func (a *authFixture) enable() {
 	a.Helper()
-	must(a.T, a.auth.AuthEnable, a.Context(), &pb.AuthEnableRequest{})
+	mustCall(a.T, a.auth.AuthEnable, a.Context(), &pb.AuthEnableRequest{})
 }
 
 // as logs in as the named user and returns a context with the token.
@@ -81,11 +81,13 @@ func (a *authFixture) as(name string) context.Context {
 	if name == "" {
 		return a.Context()
 	}
-	r := must(a.T, a.auth.Authenticate, a.Context(), &pb.AuthenticateRequest{Name: name, Password: name + "'s"})
+	r := mustCall(a.T, a.auth.Authenticate, a.Context(), &pb.AuthenticateRequest{Name: name, Password: name + "'s"})
 	return byToken(a.Context(), r.Token)
 }
 
-func must[Req, Resp any](t *testing.T, method func(context.Context, Req, ...grpc.CallOption) (Resp, error), ctx context.Context, r Req) Resp {
+func mustCall[Req, Resp any](
+	t *testing.T, method func(context.Context, Req, ...grpc.CallOption) (Resp, error), ctx context.Context, r Req,
+) Resp {
 	t.Helper()
 	resp, err := method(ctx, r)
 	if err != nil {
@@ -265,7 +267,7 @@ func TestRevocationCancelsOnlyAffectedWatchers(t *testing.T) {
 	a.grant(t.Context(), "b", "")
 	a.enable()
 	root := a.as("root")
-	stream := must(t, func(ctx context.Context, _ int, o ...grpc.CallOption) (pb.Watch_WatchClient, error) {
+	stream := mustCall(t, func(ctx context.Context, _ int, o ...grpc.CallOption) (pb.Watch_WatchClient, error) {
 		return pb.NewWatchClient(a.conn).Watch(ctx, o...)
 	}, a.as("alice"), 0)
 	create := func(key, end string) *pb.WatchResponse {
@@ -284,9 +286,11 @@ func TestRevocationCancelsOnlyAffectedWatchers(t *testing.T) {
 		t.Errorf("everything: %v", r)
 	}
 	closed, open := create("a/", "a0"), create("b", "")
-	must(t, a.auth.RoleRevokePermission, root, &pb.AuthRoleRevokePermissionRequest{Role: "app", Key: []byte("a/"), RangeEnd: []byte("a0")})
-	must(t, a.kv.Put, root, &pb.PutRequest{Key: []byte("a/secret")})
-	must(t, a.kv.Put, root, &pb.PutRequest{Key: []byte("b")})
+	mustCall(t, a.auth.RoleRevokePermission, root, &pb.AuthRoleRevokePermissionRequest{
+		Role: "app", Key: []byte("a/"), RangeEnd: []byte("a0"),
+	})
+	mustCall(t, a.kv.Put, root, &pb.PutRequest{Key: []byte("a/secret")})
+	mustCall(t, a.kv.Put, root, &pb.PutRequest{Key: []byte("b")})
 	for range 2 {
 		r, err := stream.Recv()
 		switch {
@@ -298,8 +302,8 @@ func TestRevocationCancelsOnlyAffectedWatchers(t *testing.T) {
 			t.Errorf("the open one: %v", r)
 		}
 	}
-	must(t, a.auth.UserDelete, root, &pb.AuthUserDeleteRequest{Name: "alice"})
-	must(t, a.kv.Put, root, &pb.PutRequest{Key: []byte("b")})
+	mustCall(t, a.auth.UserDelete, root, &pb.AuthUserDeleteRequest{Name: "alice"})
+	mustCall(t, a.kv.Put, root, &pb.PutRequest{Key: []byte("b")})
 	if r, err := stream.Recv(); err == nil && len(r.Events) > 0 {
 		t.Errorf("a deleted user got %v", r)
 	}
@@ -342,11 +346,13 @@ func TestPasswordsAreNeitherLoggedNorStored(t *testing.T) {
 		cfg.Passwords = authn.NewGuard(authn.MinCost, cfg.Logger)
 	})
 	c := pb.NewAuthClient(conn)
-	must(t, c.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: "root", Password: "hunter2"})
-	must(t, c.UserChangePassword, t.Context(), &pb.AuthUserChangePasswordRequest{Name: "root", Password: "hunter22"})
-	must(t, c.UserGrantRole, t.Context(), &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
-	must(t, c.AuthEnable, t.Context(), &pb.AuthEnableRequest{})
-	token := must(t, c.Authenticate, t.Context(), &pb.AuthenticateRequest{Name: "root", Password: "hunter22"}).Token
+	mustCall(t, c.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: "root", Password: "hunter2"})
+	mustCall(
+		t, c.UserChangePassword, t.Context(), &pb.AuthUserChangePasswordRequest{Name: "root", Password: "hunter22"},
+	)
+	mustCall(t, c.UserGrantRole, t.Context(), &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
+	mustCall(t, c.AuthEnable, t.Context(), &pb.AuthEnableRequest{})
+	token := mustCall(t, c.Authenticate, t.Context(), &pb.AuthenticateRequest{Name: "root", Password: "hunter22"}).Token
 	_, err := c.Authenticate(t.Context(), &pb.AuthenticateRequest{Name: "root", Password: "hunter2"})
 	if status.Convert(err).Message() != "etcdserver: authentication failed, invalid user ID or password" {
 		t.Errorf("a wrong password: %v", err)
@@ -371,17 +377,19 @@ func TestAuthChangesAreLoggedWithCaller(t *testing.T) {
 	log := new(logBuffer)
 	conn, _ := serve(t, newFakeNode(t, machine.Config{}), func(cfg *Config) { cfg.Logger = slog.New(slog.NewTextHandler(log, nil)) })
 	a := &authFixture{T: t, auth: pb.NewAuthClient(conn)}
-	must(t, a.auth.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: "root", Password: "root's"})
-	must(t, a.auth.UserGrantRole, t.Context(), &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
+	mustCall(t, a.auth.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: "root", Password: "root's"})
+	mustCall(t, a.auth.UserGrantRole, t.Context(), &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
 	a.enable()
 	root := a.as("root")
-	must(t, a.auth.RoleAdd, root, &pb.AuthRoleAddRequest{Name: "app"})
+	mustCall(t, a.auth.RoleAdd, root, &pb.AuthRoleAddRequest{Name: "app"})
 	a.grant(root, "a/", "a0")
-	must(t, a.auth.RoleRevokePermission, root, &pb.AuthRoleRevokePermissionRequest{Role: "app", Key: []byte("a/"), RangeEnd: []byte("a0")})
+	mustCall(t, a.auth.RoleRevokePermission, root, &pb.AuthRoleRevokePermissionRequest{
+		Role: "app", Key: []byte("a/"), RangeEnd: []byte("a0"),
+	})
 	if _, err := a.auth.UserGrantRole(root, &pb.AuthUserGrantRoleRequest{User: "bob", Role: "app"}); err == nil {
 		t.Error("there is no bob")
 	}
-	must(t, a.auth.UserAdd, root, &pb.AuthUserAddRequest{Name: "eve", Password: "eve's"})
+	mustCall(t, a.auth.UserAdd, root, &pb.AuthUserAddRequest{Name: "eve", Password: "eve's"})
 	if _, err := a.auth.UserGrantRole(a.as("eve"), &pb.AuthUserGrantRoleRequest{User: "eve", Role: "root"}); err == nil {
 		t.Error("eve made herself root")
 	}
@@ -423,12 +431,12 @@ func TestDeniedAdminCallLogIsRateLimited(t *testing.T) {
 func TestEmptyPasswordCannotLogIn(t *testing.T) {
 	conn, _ := serve(t, newFakeNode(t, machine.Config{}), nil)
 	c := pb.NewAuthClient(conn)
-	must(t, c.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: "root", Password: "x"})
-	must(t, c.UserGrantRole, t.Context(), &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
-	must(t, c.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: "carl"})
-	must(t, c.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: "anne", Password: "x"})
-	must(t, c.UserChangePassword, t.Context(), &pb.AuthUserChangePasswordRequest{Name: "anne"})
-	must(t, c.AuthEnable, t.Context(), &pb.AuthEnableRequest{})
+	mustCall(t, c.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: "root", Password: "x"})
+	mustCall(t, c.UserGrantRole, t.Context(), &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
+	mustCall(t, c.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: "carl"})
+	mustCall(t, c.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: "anne", Password: "x"})
+	mustCall(t, c.UserChangePassword, t.Context(), &pb.AuthUserChangePasswordRequest{Name: "anne"})
+	mustCall(t, c.AuthEnable, t.Context(), &pb.AuthEnableRequest{})
 	for _, name := range []string{"carl", "anne"} {
 		if _, err := c.Authenticate(t.Context(), &pb.AuthenticateRequest{Name: name}); !strings.Contains(status.Convert(err).Message(), "authentication failed") {
 			t.Errorf("%s logs in: %v", name, err)
@@ -442,7 +450,7 @@ func TestAHashInPlaceOfAPasswordIsRefused(t *testing.T) {
 	conn, _ := serve(t, newFakeNode(t, machine.Config{}), nil)
 	c := pb.NewAuthClient(conn)
 	_, added := c.UserAdd(t.Context(), &pb.AuthUserAddRequest{Name: "anne", HashedPassword: "aGFzaA=="})
-	must(t, c.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: "anne", Password: "x"})
+	mustCall(t, c.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: "anne", Password: "x"})
 	_, changed := c.UserChangePassword(t.Context(), &pb.AuthUserChangePasswordRequest{Name: "anne", HashedPassword: "aGFzaA=="})
 	if status.Code(added) != codes.InvalidArgument || status.Code(changed) != codes.InvalidArgument {
 		t.Errorf("got %v, %v", added, changed)

@@ -56,7 +56,7 @@ func TestABranchThatIsNotTakenDoesNotThrottle(t *testing.T) {
 		n := &busyNode{fakeNode: newFakeNode(t, machine.Config{})}
 		conn, _ := serve(t, n.fakeNode, func(c *Config) { c.Node, c.Budget = n, budget.New(testBudget) })
 		kv := pb.NewKVClient(conn)
-		must(t, kv.Put, t.Context(), &pb.PutRequest{Key: []byte("a/0"), Value: make([]byte, testData)})
+		mustCall(t, kv.Put, t.Context(), &pb.PutRequest{Key: []byte("a/0"), Value: make([]byte, testData)})
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		began := time.Now()
@@ -115,7 +115,7 @@ func TestABranchThatIsNotTakenNeedsItsPermissions(t *testing.T) {
 		n := newFakeNode(t, machine.Config{})
 		a := serveUsers(t, n, n)
 		heavy, r := a.as("heavy"), cheapUnlessFlagged(true)
-		must(t, a.kv.Put, heavy, &pb.PutRequest{Key: []byte("a/0"), Value: make([]byte, testData)})
+		mustCall(t, a.kv.Put, heavy, &pb.PutRequest{Key: []byte("a/0"), Value: make([]byte, testData)})
 		r.Failure = slowOps("0")
 		if _, err := a.kv.Txn(heavy, r); !errors.Is(err, rpctypes.ErrGRPCPermissionDenied) {
 			t.Errorf("got %v", err)
@@ -127,8 +127,8 @@ func TestSlowWriteWaitingForMemoryDoesNotBlockOtherUsers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newBudgetFixture(t)
 		for _, name := range []string{"root", "alice"} {
-			must(t, c.auth.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: name, Password: name + "'s"})
-			must(t, c.auth.UserGrantRole, t.Context(), &pb.AuthUserGrantRoleRequest{User: name, Role: "root"})
+			mustCall(t, c.auth.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: name, Password: name + "'s"})
+			mustCall(t, c.auth.UserGrantRole, t.Context(), &pb.AuthUserGrantRoleRequest{User: name, Role: "root"})
 		}
 		c.enable()
 		heavy, light := c.as("root"), c.as("alice")
@@ -139,7 +139,7 @@ func TestSlowWriteWaitingForMemoryDoesNotBlockOtherUsers(t *testing.T) {
 		c.stall(heavy, "KV/Txn", &pb.TxnRequest{Success: slowOps("w")})
 		synctest.Wait()
 		began := time.Now()
-		must(t, c.kv.Txn, light, &pb.TxnRequest{Success: slowOps("w")})
+		mustCall(t, c.kv.Txn, light, &pb.TxnRequest{Success: slowOps("w")})
 		if waited := time.Since(began); waited > 0 {
 			t.Errorf("waited for %v", waited)
 		}

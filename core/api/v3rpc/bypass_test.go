@@ -14,7 +14,7 @@ import (
 func TestKnownEtcdAuthBypassesAreRejected(t *testing.T) {
 	a := newAuthFixture(t)
 	a.grant(t.Context(), "b", "")
-	must(t, a.auth.RoleGrantPermission, t.Context(), &pb.AuthRoleGrantPermissionRequest{
+	mustCall(t, a.auth.RoleGrantPermission, t.Context(), &pb.AuthRoleGrantPermissionRequest{
 		Name: "app", Perm: &authpb.Permission{PermType: authpb.Permission_WRITE, Key: []byte("written")},
 	})
 	a.enable()

@@ -196,7 +196,7 @@ func TestAConnectionRemembersItsLastAuthorizedUser(t *testing.T) {
 	a := newAuthFixture(t)
 	a.enable()
 	conn := new(access.Conn)
-	login := must(t, a.auth.Authenticate, t.Context(), &pb.AuthenticateRequest{Name: "bob", Password: "bob's"})
+	login := mustCall(t, a.auth.Authenticate, t.Context(), &pb.AuthenticateRequest{Name: "bob", Password: "bob's"})
 	ctx := peer.NewContext(t.Context(), &peer.Peer{Addr: origin{Addr: access.Addr{Addr: new(net.TCPAddr), Conn: conn}}})
 	for _, c := range []struct{ token, want string }{{"wrong", ""}, {login.GetToken(), "bob"}, {"wrong", "bob"}} {
 		_, err := a.server.guard.authorizeFor(metadata.NewIncomingContext(ctx, metadata.Pairs("token", c.token)), access.Keys)

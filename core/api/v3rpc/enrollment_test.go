@@ -74,7 +74,8 @@ func TestAnIdentitysCallsAndStreamsEndWithItsKey(t *testing.T) {
 			a.enrollment(auth.Change{Add: &enroll.Identity{Kind: enroll.Agent, Name: "other", Key: enroll.Sum(nil)}})
 			a.expect("event", event(), nil)
 			a.expect("renewal", renew(2), nil)
-			if got := must(a.T, link.auth.UserGet, ctx, &pb.AuthUserGetRequest{Name: "link:l"}); !slices.Equal(got.Roles, []string{"app"}) {
+			got := mustCall(a.T, link.auth.UserGet, ctx, &pb.AuthUserGetRequest{Name: "link:l"})
+			if !slices.Equal(got.Roles, []string{"app"}) {
 				a.Errorf("the link has the roles %q", got.Roles)
 			}
 

@@ -98,12 +98,12 @@ func TestStartingMemberLearnsHistoryIDBeforeServing(t *testing.T) {
 	n := newFakeNode(t, machine.Config{})
 	conn, _ := serve(t, n, nil)
 	ctx, kv, put := expecting(t.Context(), otherHistory.String()), pb.NewKVClient(conn), &pb.PutRequest{Key: []byte("k")}
-	must(t, kv.Put, ctx, put) // a cluster without a history ID accepts any expected ID
+	mustCall(t, kv.Put, ctx, put) // a cluster without a history ID accepts any expected ID
 
 	n.lagging.Store(true)
 	n.leader.Store(0)
 	n.refuse.Store(&node.ErrTimeout)
-	must(t, pb.NewMaintenanceClient(conn).Status, ctx, &pb.StatusRequest{})
+	mustCall(t, pb.NewMaintenanceClient(conn).Status, ctx, &pb.StatusRequest{})
 	_, err := kv.Put(ctx, put)
 	sameStatus(t, err, rpctypes.ErrGRPCNoLeader)
 

@@ -43,10 +43,10 @@ func newBudgetFixture(t *testing.T) budgetFixture {
 	conn, s := serve(t, n, func(c *Config) { c.Budget = b }, grpc.WithInitialWindowSize(64<<10), grpc.WithInitialConnWindowSize(1<<20),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64<<20)))
 	c := budgetFixture{&authFixture{t, conn, pb.NewAuthClient(conn), pb.NewKVClient(conn), n, s}, b}
-	must(t, pb.NewLeaseClient(conn).LeaseGrant, t.Context(), &pb.LeaseGrantRequest{ID: 1, TTL: 600})
+	mustCall(t, pb.NewLeaseClient(conn).LeaseGrant, t.Context(), &pb.LeaseGrantRequest{ID: 1, TTL: 600})
 	for i := range 4 {
 		c.put(fmt.Sprint("a/", i), testData/4)
-		must(t, c.kv.Put, t.Context(), &pb.PutRequest{Key: bytes.Repeat([]byte{'l' + byte(i)}, 100<<10), Lease: 1})
+		mustCall(t, c.kv.Put, t.Context(), &pb.PutRequest{Key: bytes.Repeat([]byte{'l' + byte(i)}, 100<<10), Lease: 1})
 	}
 	t.Cleanup(func() { <-time.After(time.Minute) }) // let the stream reset timers fire
 	return c
@@ -54,7 +54,7 @@ func newBudgetFixture(t *testing.T) budgetFixture {
 
 func (c budgetFixture) put(key string, size int) {
 	c.Helper()
-	must(c.T, c.kv.Put, c.Context(), &pb.PutRequest{Key: []byte(key), Value: make([]byte, size)})
+	mustCall(c.T, c.kv.Put, c.Context(), &pb.PutRequest{Key: []byte(key), Value: make([]byte, size)})
 }
 
 // stall makes a call and does not read its reply.
@@ -122,7 +122,7 @@ func TestStalledStreamsStayWithinTheBudgetAndSpareTheirConnection(t *testing.T) 
 				}
 				began := time.Now()
 				c.put("b", 10)
-				must(t, c.kv.Range, t.Context(), &pb.RangeRequest{Key: []byte("b")})
+				mustCall(t, c.kv.Range, t.Context(), &pb.RangeRequest{Key: []byte("b")})
 				if waited := time.Since(began); waited > 0 {
 					t.Errorf("small calls waited for %v", waited)
 				}
@@ -217,8 +217,8 @@ func TestAnotherUserReadsAtOnceBesideStalledStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newBudgetFixture(t)
 		for _, name := range []string{"root", "alice"} {
-			must(t, c.auth.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: name, Password: name + "'s"})
-			must(t, c.auth.UserGrantRole, t.Context(), &pb.AuthUserGrantRoleRequest{User: name, Role: "root"})
+			mustCall(t, c.auth.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: name, Password: name + "'s"})
+			mustCall(t, c.auth.UserGrantRole, t.Context(), &pb.AuthUserGrantRoleRequest{User: name, Role: "root"})
 		}
 		c.enable()
 		heavy, light := c.as("root"), c.as("alice")
@@ -227,7 +227,7 @@ func TestAnotherUserReadsAtOnceBesideStalledStreams(t *testing.T) {
 		}
 		synctest.Wait()
 		began := time.Now()
-		if r := must(t, c.kv.Range, light, allData()); len(r.Kvs) != 4 || time.Since(began) > 0 {
+		if r := mustCall(t, c.kv.Range, light, allData()); len(r.Kvs) != 4 || time.Since(began) > 0 {
 			t.Errorf("%d keys after %v", len(r.Kvs), time.Since(began))
 		}
 	})
@@ -284,8 +284,10 @@ func TestAStreamedRangeEndsSomeTimeAfterItsRevisionIsCompacted(t *testing.T) {
 		}
 		s := c.stall(t.Context(), "KV/RangeStream", allData())
 		synctest.Wait()
-		r := must(t, c.kv.DeleteRange, t.Context(), &pb.DeleteRangeRequest{Key: []byte("a/"), RangeEnd: []byte("a0")})
-		must(t, c.kv.Compact, t.Context(), &pb.CompactionRequest{Revision: r.Header.Revision})
+		r := mustCall(
+			t, c.kv.DeleteRange, t.Context(), &pb.DeleteRangeRequest{Key: []byte("a/"), RangeEnd: []byte("a0")},
+		)
+		mustCall(t, c.kv.Compact, t.Context(), &pb.CompactionRequest{Revision: r.Header.Revision})
 		var err error
 		for ; err == nil; <-time.After(budget.StallTime / 2) {
 			err = s.RecvMsg(new(pb.RangeStreamResponse))

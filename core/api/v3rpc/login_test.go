@@ -59,7 +59,7 @@ func TestLoginObservesConcurrentAuthChanges(t *testing.T) {
 			t.Errorf("the token of entry %d is %s", index, r.Token)
 		}
 		ctx := metadata.AppendToOutgoingContext(byToken(t.Context(), r.Token), "authorization", "a proxy's", "token", "a second one")
-		must(t, a.kv.Put, ctx, &pb.PutRequest{Key: []byte("a/1")})
+		mustCall(t, a.kv.Put, ctx, &pb.PutRequest{Key: []byte("a/1")})
 	}
 }
 
@@ -175,23 +175,23 @@ func TestUsersAndRolesAreShownAsOfTheLastAcknowledgedChange(t *testing.T) {
 	}
 	for _, change := range (authChanges{usersOff, usersOn}) {
 		a.meanwhile(1, change)
-		status := must(t, a.auth.AuthStatus, t.Context(), &pb.AuthStatusRequest{})
+		status := mustCall(t, a.auth.AuthStatus, t.Context(), &pb.AuthStatusRequest{})
 		same(status.Enabled, change == usersOn)
 		same(status.AuthRevision, a.node.View().Auth.Revision)
 	}
 	root := a.as("root")
 	a.meanwhile(1, deleteBob)
-	same(must(t, a.auth.UserList, root, &pb.AuthUserListRequest{}).Users, "[alice root]")
-	same(must(t, a.auth.UserGet, root, &pb.AuthUserGetRequest{Name: "alice"}).Roles, "[app]")
+	same(mustCall(t, a.auth.UserList, root, &pb.AuthUserListRequest{}).Users, "[alice root]")
+	same(mustCall(t, a.auth.UserGet, root, &pb.AuthUserGetRequest{Name: "alice"}).Roles, "[app]")
 	same(errorOf(a.auth.UserGet(root, &pb.AuthUserGetRequest{Name: "bob"})), rpctypes.ErrGRPCUserNotFound)
 	same(errorOf(a.auth.RoleGet(root, &pb.AuthRoleGetRequest{Role: "root"})), rpctypes.ErrGRPCRoleNotFound)
-	must(t, a.auth.RoleAdd, root, &pb.AuthRoleAddRequest{Name: "root"})
-	same(must(t, a.auth.RoleList, root, &pb.AuthRoleListRequest{}).Roles, "[app root]")
+	mustCall(t, a.auth.RoleAdd, root, &pb.AuthRoleAddRequest{Name: "root"})
+	same(mustCall(t, a.auth.RoleList, root, &pb.AuthRoleListRequest{}).Roles, "[app root]")
 	for role, r := range map[string][2]string{"app": {"a/", "a0"}, "root": {"", "\x00"}} {
-		same(must(t, a.auth.RoleGet, root, &pb.AuthRoleGetRequest{Role: role}).Perm,
+		same(mustCall(t, a.auth.RoleGet, root, &pb.AuthRoleGetRequest{Role: role}).Perm,
 			[]*authpb.Permission{{PermType: authpb.READWRITE, Key: []byte(r[0]), RangeEnd: []byte(r[1])}})
 	}
-	must(t, a.auth.UserGrantRole, root, &pb.AuthUserGrantRoleRequest{User: "alice", Role: "root"})
+	mustCall(t, a.auth.UserGrantRole, root, &pb.AuthUserGrantRoleRequest{User: "alice", Role: "root"})
 	alice := a.as("alice")
 	a.meanwhile(1, &pb.InternalRaftRequest{AuthUserRevokeRole: &pb.AuthUserRevokeRoleRequest{Name: "alice", Role: "root"}})
 	same(errorOf(a.auth.UserList(alice, &pb.AuthUserListRequest{})), rpctypes.ErrGRPCPermissionDenied)
@@ -203,8 +203,10 @@ func TestPasswordsThatCannotBeUsedAreNotStored(t *testing.T) {
 		errorOf(a.auth.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: "alice", Password: long})) == nil {
 		t.Error("a password too long for bcrypt is accepted")
 	}
-	must(t, a.auth.UserAdd, ctx, &pb.AuthUserAddRequest{Name: "eve", Password: long, Options: &authpb.UserAddOptions{NoPassword: true}})
-	must(t, a.auth.UserChangePassword, ctx, &pb.AuthUserChangePasswordRequest{Name: "eve", Password: "x"})
+	mustCall(t, a.auth.UserAdd, ctx, &pb.AuthUserAddRequest{
+		Name: "eve", Password: long, Options: &authpb.UserAddOptions{NoPassword: true},
+	})
+	mustCall(t, a.auth.UserChangePassword, ctx, &pb.AuthUserChangePasswordRequest{Name: "eve", Password: "x"})
 	a.enable()
 	if _, err := a.auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: "eve", Password: "x"}); !strings.Contains(fmt.Sprint(err), authn.ErrNoPassword.Error()) {
 		t.Errorf("a user without a password: %v", err)

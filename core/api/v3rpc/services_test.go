@@ -410,7 +410,7 @@ func TestCountersStartAtZeroAndExcludeInternalCalls(t *testing.T) {
 	if _, err := stream.Recv(); err != nil {
 		t.Fatal(err)
 	}
-	must(t, pb.NewKVClient(inside).Put, t.Context(), &pb.PutRequest{Key: []byte("k")})
+	mustCall(t, pb.NewKVClient(inside).Put, t.Context(), &pb.PutRequest{Key: []byte("k")})
 	if st := n.hub.Stats(); st.Streams+st.Watchers != 0 {
 		t.Errorf("%d streams and %d watchers of clients", st.Streams, st.Watchers)
 	}

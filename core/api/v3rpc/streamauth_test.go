@@ -168,7 +168,7 @@ func TestOpenStreamsOutliveTheirTokenAndFollowEachChange(t *testing.T) {
 func TestEnablingAuthEndsAnonymousStreams(t *testing.T) {
 	a := newAuthFixture(t)
 	event, renew, stands := a.watch(t.Context()), a.keepAlive(t.Context()), a.server.StreamContext(t.Context())
-	health := must(t, healthpb.NewHealthClient(a.conn).Watch, t.Context(), &healthpb.HealthCheckRequest{})
+	health := mustCall(t, healthpb.NewHealthClient(a.conn).Watch, t.Context(), &healthpb.HealthCheckRequest{})
 	a.apply(deleteBob)
 	a.expect("before", errors.Join(event(), renew(2), a.server.MayRead(stands, "a/"), health.RecvMsg(new(healthpb.HealthCheckResponse))), nil)
 	a.enable() // does not change the auth revision
@@ -198,7 +198,9 @@ func TestALongReplyStopsWhenItsCallerHasANewPassword(t *testing.T) {
 		}
 		a.enable()
 		narrow, _ := serve(t, a.node, nil, grpc.WithInitialWindowSize(window))
-		parts := must(t, pb.NewKVClient(narrow).RangeStream, a.as("alice"), &pb.RangeRequest{Key: []byte("a/"), RangeEnd: []byte("a0")})
+		parts := mustCall(t, pb.NewKVClient(narrow).RangeStream, a.as("alice"), &pb.RangeRequest{
+			Key: []byte("a/"), RangeEnd: []byte("a0"),
+		})
 		_, err := parts.Recv()
 		for a.apply(change); err == nil; {
 			_, err = parts.Recv()
@@ -242,7 +244,7 @@ func TestLongLivedContextTracksPermissions(t *testing.T) {
 		after(nil, grantApp)
 		after(rpctypes.ErrGRPCUserEmpty, end...)
 		// A call is internal if its context has no caller.
-		must(t, kv.Range, a.server.LongLivedContext(t.Context()), &pb.RangeRequest{Key: []byte("a/1")})
+		mustCall(t, kv.Range, a.server.LongLivedContext(t.Context()), &pb.RangeRequest{Key: []byte("a/1")})
 	}
 }
 

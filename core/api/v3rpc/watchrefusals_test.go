@@ -64,7 +64,7 @@ func TestAWatchLimitIsReportedAndBlocksNoRenewal(t *testing.T) {
 				}
 
 				leases := pb.NewLeaseClient(conn)
-				must(t, leases.LeaseGrant, heavy, &pb.LeaseGrantRequest{ID: 1, TTL: 5})
+				mustCall(t, leases.LeaseGrant, heavy, &pb.LeaseGrantRequest{ID: 1, TTL: 5})
 				renewals, err := leases.LeaseKeepAlive(heavy)
 				if err != nil {
 					t.Fatal(err)

@@ -15,17 +15,18 @@ import (
 	"github.com/musterhq/muster/core/archive"
 	"github.com/musterhq/muster/core/archive/source"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // backupUser enables authentication, and returns the connection of the user anne, who has the
 // backup role.
 func (f *fixture) backupUser() grpc.ClientConnInterface {
 	conn := f.EnableAuth(f.t, "anne").Conn()
-	f.must(source.CreateRole(f.t.Context(), conn))
+	must.Do(f.t, source.CreateRole(f.t.Context(), conn))
 	_, err := pb.NewAuthClient(conn).UserGrantRole(f.t.Context(), &pb.AuthUserGrantRoleRequest{User: "anne", Role: source.Role})
-	f.must(err)
+	must.Do(f.t, err)
 	anne, err := f.Login(f.t, "anne").ConnTo("member:1")
-	f.must(err)
+	must.Do(f.t, err)
 	return anne
 }
 
@@ -47,7 +48,7 @@ func TestRoleTakesBackupsButWritesOnlyItsOwnKeys(t *testing.T) {
 		anne := f.backupUser()
 		_, followErr := source.Follow(t.Context(), anne, archive.Anchor{})
 		_, baseErr := source.Base(t.Context(), anne, archive.Anchor{}, io.Discard)
-		f.must(errors.Join(followErr, baseErr, f.saveSnapshot(anne, func() {})))
+		must.Do(f.t, errors.Join(followErr, baseErr, f.saveSnapshot(anne, func() {})))
 		for key, want := range map[string]codes.Code{"/muster/backup/lock": codes.OK, "/muster/v1/x": codes.PermissionDenied, "app": codes.PermissionDenied} {
 			if _, err := pb.NewKVClient(anne).Put(t.Context(), &pb.PutRequest{Key: []byte(key)}); status.Code(err) != want {
 				t.Errorf("put %s: got %v, want %v", key, err, want)
@@ -63,11 +64,11 @@ func TestCreateRoleCompletesTheRoleAndThenChangesNothing(t *testing.T) {
 	run(t, func(t *testing.T, f *fixture) {
 		root := f.EnableAuth(t, source.Role)
 		membertest.Grant(t, root, source.Role, authpb.Permission_READ, "/muster/backup/")
-		f.must(source.CreateRole(t.Context(), root.Conn()))
+		must.Do(f.t, source.CreateRole(t.Context(), root.Conn()))
 		state := f.View().Auth
 		a, err := state.Access(source.Role, state.Revision)
-		f.must(errors.Join(err, state.CheckBackup(source.Role)))
-		f.must(errors.Join(a.Write([]byte("/muster/backup/x"), nil), source.CreateRole(t.Context(), root.Conn())))
+		must.Do(f.t, errors.Join(err, state.CheckBackup(source.Role)))
+		must.Do(f.t, errors.Join(a.Write([]byte("/muster/backup/x"), nil), source.CreateRole(t.Context(), root.Conn())))
 		if got := f.View().Auth.Revision; got != state.Revision {
 			t.Errorf("repeating CreateRole changed the auth revision from %d to %d", state.Revision, got)
 		}
@@ -90,11 +91,13 @@ func TestStreamsEndWhenTheRightIsLost(t *testing.T) {
 				anne := f.backupUser()
 				root := f.Login(t, "root").Conn()
 				s, err := source.Follow(t.Context(), anne, archive.Anchor{})
-				f.must(err)
+				must.Do(f.t, err)
 				// The right is lost while both snapshots are being sent.
 				var snapshotErr error
 				revoke := sync.OnceFunc(func() {
-					f.must(root.Invoke(t.Context(), "/etcdserverpb.Auth/"+c.method, c.request, new(pb.AuthDisableResponse)))
+					must.Do(f.t, root.Invoke(
+						t.Context(), "/etcdserverpb.Auth/"+c.method, c.request, new(pb.AuthDisableResponse),
+					))
 				})
 				_, baseErr := source.Base(t.Context(), anne, archive.Anchor{}, writerFunc(sync.OnceFunc(func() { snapshotErr = f.saveSnapshot(anne, revoke) })))
 				for stream, err := range map[string]error{"Log": drain(s), "Base": baseErr, "Snapshot": snapshotErr} {

@@ -30,6 +30,7 @@ import (
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // A fixture is a member in a synctest bubble, and a connection with gRPC's default message limit.
@@ -51,31 +52,24 @@ func run(t *testing.T, test func(*testing.T, *fixture)) {
 func (f *fixture) connect(opts ...grpc.DialOption) {
 	conn, err := grpc.NewClient("passthrough:///member", append(opts, grpc.WithContextDialer(f.Dial),
 		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithStaticStreamWindowSize(64<<10))...)
-	f.must(err)
+	must.Do(f.t, err)
 	f.t.Cleanup(func() { _ = conn.Close() })
 	f.conn = conn
-}
-
-func (f *fixture) must(err error) {
-	f.t.Helper()
-	if err != nil {
-		f.t.Fatal(err)
-	}
 }
 
 // put writes a key without the API's limit on the size of a request.
 func (f *fixture) put(key string, size int) {
 	f.t.Helper()
 	body, err := proto.Marshal(&pb.PutRequest{Key: []byte(key), Value: bytes.Repeat([]byte{key[0]}, size)})
-	f.must(err)
+	must.Do(f.t, err)
 	res, err := f.Propose(f.t.Context(), machine.Put, body, "", 0)
-	f.must(errors.Join(err, res.Err))
+	must.Do(f.t, errors.Join(err, res.Err))
 }
 
 func (f *fixture) follow(after archive.Anchor) *source.Stream {
 	f.t.Helper()
 	s, err := source.Follow(f.t.Context(), f.conn, after)
-	f.must(err)
+	must.Do(f.t, err)
 	return s
 }
 
@@ -85,7 +79,7 @@ func (f *fixture) catchUp(s *source.Stream) (entries []archive.Entry, b source.B
 	for end := f.View().Index; len(entries) == 0 || entries[len(entries)-1].Index < end; {
 		var err error
 		b, err = s.Next()
-		f.must(err)
+		must.Do(f.t, err)
 		entries = append(entries, b.Entries...)
 	}
 	return entries, b
@@ -132,14 +126,14 @@ func TestBaseAndLogReproduceTheState(t *testing.T) {
 		s := f.follow(guard)
 		var file bytes.Buffer
 		info, err := source.Base(t.Context(), f.conn, guard, &file)
-		f.must(err)
+		must.Do(f.t, err)
 		v := f.View()
 		if want := (source.BaseInfo{Index: v.Index, Revision: v.KV.Rev(), MaxTime: v.MaxTime, Size: int64(file.Len()), History: v.History}); info != want {
 			t.Errorf("got %+v, want %+v", info, want)
 		}
 
 		_, err = pb.NewLeaseClient(f.conn).LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: 5})
-		f.must(errors.Join(err, source.CreateRole(t.Context(), f.conn)))
+		must.Do(f.t, errors.Join(err, source.CreateRole(t.Context(), f.conn)))
 		f.put("larger than a message", 5<<20)
 		for i := range 300 {
 			f.put(fmt.Sprint(i), 7*i)
@@ -148,9 +142,9 @@ func TestBaseAndLogReproduceTheState(t *testing.T) {
 		entries, last := f.catchUp(s)
 
 		r, err := checkpoint.NewReader(bytes.NewReader(file.Bytes()), info.Size)
-		f.must(err)
+		must.Do(f.t, err)
 		m, err := machine.Restore(machine.Config{}, r)
-		f.must(err)
+		must.Do(f.t, err)
 		if got := m.Publish(); got.Index != v.Index || got.Hash != v.Hash {
 			t.Errorf("the base has hash %x at index %d, want %x at %d", got.Hash, got.Index, v.Hash, v.Index)
 		}
@@ -159,7 +153,7 @@ func TestBaseAndLogReproduceTheState(t *testing.T) {
 			task.Entries = append(task.Entries, &raftpb.Entry{Index: &e.Index, Term: &e.Term, Type: raftpb.EntryType(e.Type).Enum(), Data: e.Data})
 		}
 		_, _, err = (&node.Applier{Machine: m, Hub: noHub{}, Publish: func(*machine.View) {}}).Run(task)
-		f.must(err)
+		must.Do(f.t, err)
 		got, want := m.Publish(), f.View()
 		if got.Index != want.Index || got.Hash != want.Hash || got.Leases.Len() != 0 {
 			t.Errorf("replay gives hash %x at index %d, want %x at %d", got.Hash, got.Index, want.Hash, want.Index)

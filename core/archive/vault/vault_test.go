@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/files/agefile"
 	"github.com/musterhq/muster/internal/files/blob"
 	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 var (
@@ -29,13 +30,6 @@ var (
 	plain    = Encryption{None: true}
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
 func check(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
@@ -43,10 +37,10 @@ func check(t *testing.T, err error) {
 	}
 }
 
-func folder(dir string) blob.Store { return must(blob.Open(dir, blob.Options{})) }
+func folder(dir string) blob.Store { return must.Get(blob.Open(dir, blob.Options{})) }
 
 func newKey(t *testing.T) (Encryption, agefile.Keys) {
-	id, file := must(age.GenerateX25519Identity()), filepath.Join(t.TempDir(), "key")
+	id, file := must.Get(age.GenerateX25519Identity()), filepath.Join(t.TempDir(), "key")
 	check(t, os.WriteFile(file, []byte(id.String()), 0o600))
 	return Encryption{Recipients: []string{id.Recipient().String()}}, agefile.Keys{IdentityFiles: []string{file}}
 }
@@ -56,13 +50,13 @@ func entriesAt(index uint64) []archive.Entry {
 }
 
 func putSegment(t *testing.T, v *Vault, index uint64) archive.Segment {
-	s := must(v.SealSegment(timeline, entriesAt(index), int64(index), int64(index)))
+	s := must.Get(v.SealSegment(timeline, entriesAt(index), int64(index), int64(index)))
 	check(t, v.PutSegment(t.Context(), s))
 	return s.Segment
 }
 
 func spool(t *testing.T, v *Vault, index uint64) *SpooledBase {
-	b := must(v.SpoolBase(t.TempDir(), timeline, func(w io.Writer) (archive.Position, error) {
+	b := must.Get(v.SpoolBase(t.TempDir(), timeline, func(w io.Writer) (archive.Position, error) {
 		_, err := w.Write(snapshot)
 		return archive.Position{Index: index, Revision: int64(index), Time: int64(index)}, err
 	}))
@@ -77,23 +71,24 @@ func TestObjectsSurviveAChangeOfRecipients(t *testing.T) {
 	newTo, newKey := newKey(t)
 	var segments []archive.Segment
 	var bases []archive.Base
-	id := must(Create(ctx, store, plain)).ID()
+	id := must.Get(Create(ctx, store, plain)).ID()
 	for i, e := range []Encryption{plain, oldTo, newTo} {
-		v := must(Create(ctx, store, e))
+		v := must.Get(Create(ctx, store, e))
 		b := spool(t, v, uint64(i+1))
 		check(t, v.PutBase(ctx, b))
 		check(t, v.PutBase(ctx, b))
 		segments, bases = append(segments, putSegment(t, v, uint64(i+1))), append(bases, b.Base)
 	}
-	v := must(Open(ctx, store, agefile.Keys{}))
-	got := must(v.Catalog(ctx)).Timeline(timeline)
+	v := must.Get(Open(ctx, store, agefile.Keys{}))
+	got := must.Get(v.Catalog(ctx)).Timeline(timeline)
 	if v.ID() != id || !reflect.DeepEqual(got.Segments, segments) || !reflect.DeepEqual(got.Bases, bases) {
 		t.Fatalf("archive %s lists %+v; want %s, %v and %v", v.ID(), got, id, segments, bases)
 	}
 
 	both := v.WithKeys(agefile.Keys{IdentityFiles: append(oldKey.IdentityFiles, newKey.IdentityFiles...)})
 	for i := range segments {
-		if entries, err := both.OpenSegment(ctx, must(both.FetchSegment(ctx, segments[i]))); !reflect.DeepEqual(entries, entriesAt(uint64(i+1))) {
+		entries, err := both.OpenSegment(ctx, must.Get(both.FetchSegment(ctx, segments[i])))
+		if !reflect.DeepEqual(entries, entriesAt(uint64(i+1))) {
 			t.Errorf("segment %d: %v, %v", i, entries, err)
 		}
 		var content bytes.Buffer
@@ -104,7 +99,7 @@ func TestObjectsSurviveAChangeOfRecipients(t *testing.T) {
 		}
 	}
 	for want, keys := range map[error]agefile.Keys{agefile.ErrNeedsKey: {}, agefile.ErrWrongKey: newKey, ErrKey: {IdentityFiles: []string{"absent"}}} {
-		_, err := v.WithKeys(keys).OpenSegment(ctx, must(v.FetchSegment(ctx, segments[1])))
+		_, err := v.WithKeys(keys).OpenSegment(ctx, must.Get(v.FetchSegment(ctx, segments[1])))
 		if !errors.Is(err, want) || !errors.Is(err, ErrKey) || errors.Is(err, archive.ErrDamaged) || !strings.Contains(err.Error(), segments[1].Name()) {
 			t.Errorf("got %v, want %v and the object's name", err, want)
 		}
@@ -117,9 +112,9 @@ func TestObjectsSurviveAChangeOfRecipients(t *testing.T) {
 func TestTheSpoolIsAnOrdinaryEncryptedGzipFile(t *testing.T) {
 	t.Parallel()
 	to, keys := newKey(t)
-	b := spool(t, must(Create(t.Context(), folder(t.TempDir()), to)), 1)
-	decrypted := must(agefile.Decrypt(io.NewSectionReader(b.file, 0, b.Size), keys))
-	if got := must(io.ReadAll(must(gzip.NewReader(decrypted)))); !bytes.Equal(got, snapshot) {
+	b := spool(t, must.Get(Create(t.Context(), folder(t.TempDir()), to)), 1)
+	decrypted := must.Get(agefile.Decrypt(io.NewSectionReader(b.file, 0, b.Size), keys))
+	if got := must.Get(io.ReadAll(must.Get(gzip.NewReader(decrypted)))); !bytes.Equal(got, snapshot) {
 		t.Errorf("got %d bytes that are not the snapshot", len(got))
 	}
 }
@@ -127,9 +122,9 @@ func TestTheSpoolIsAnOrdinaryEncryptedGzipFile(t *testing.T) {
 func TestAFailedSpoolLeavesNoFile(t *testing.T) {
 	t.Parallel()
 	dir, failure := t.TempDir(), errors.New("the stream broke")
-	v := must(Create(t.Context(), folder(t.TempDir()), plain))
+	v := must.Get(Create(t.Context(), folder(t.TempDir()), plain))
 	_, err := v.SpoolBase(dir, timeline, func(io.Writer) (archive.Position, error) { return archive.Position{}, failure })
-	if left := must(os.ReadDir(dir)); !errors.Is(err, failure) || len(left) > 0 {
+	if left := must.Get(os.ReadDir(dir)); !errors.Is(err, failure) || len(left) > 0 {
 		t.Errorf("got %v and the files %v", err, left)
 	}
 }
@@ -139,13 +134,15 @@ func TestDamageIsNamed(t *testing.T) {
 	to, keys := newKey(t)
 	for _, e := range []Encryption{plain, to} {
 		ctx, dir := t.Context(), t.TempDir()
-		v := must(Create(ctx, folder(dir), e)).WithKeys(keys)
+		v := must.Get(Create(ctx, folder(dir), e)).WithKeys(keys)
 		s, other := putSegment(t, v, 1), putSegment(t, v, 2)
 		path := filepath.Join(dir, s.Name())
-		good := must(os.ReadFile(path))
+		good := must.Get(os.ReadFile(path))
 		flipped := bytes.Clone(good)
 		flipped[len(good)-5] ^= 1
-		damaged := [][]byte{flipped, append(bytes.Clone(good), "more data than a header"...), must(os.ReadFile(filepath.Join(dir, other.Name())))}
+		damaged := [][]byte{flipped, append(bytes.Clone(good), "more data than a header"...), must.Get(os.ReadFile(
+			filepath.Join(dir, other.Name()),
+		))}
 		for n := 0; n < len(good); n += 7 {
 			damaged = append(damaged, good[:n])
 		}
@@ -198,11 +195,11 @@ func TestFailedTransfersAreNotDamage(t *testing.T) {
 	to, keys := newKey(t)
 	for _, e := range []Encryption{plain, to} {
 		ctx, store := t.Context(), folder(t.TempDir())
-		v := must(Create(ctx, store, e)).WithKeys(keys)
+		v := must.Get(Create(ctx, store, e)).WithKeys(keys)
 		b := spool(t, v, 1)
 		check(t, v.PutBase(ctx, b))
 		for _, after := range []int64{0, 30, b.Size - 20} {
-			err := must(Open(ctx, faulty{store, after}, keys)).ReadBase(ctx, b.Base, io.Discard, nil)
+			err := must.Get(Open(ctx, faulty{store, after}, keys)).ReadBase(ctx, b.Base, io.Discard, nil)
 			if !errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, archive.ErrDamaged) || errors.Is(err, ErrKey) {
 				t.Errorf("a download that broke after %d bytes: %v", after, err)
 			}
@@ -218,20 +215,21 @@ func TestFailedTransfersAreNotDamage(t *testing.T) {
 func TestADeniedPruneLosesNothing(t *testing.T) {
 	t.Parallel()
 	ctx, store := t.Context(), folder(t.TempDir())
-	v := must(Create(ctx, store, plain))
+	v := must.Get(Create(ctx, store, plain))
 	for i := range uint64(3) {
 		putSegment(t, v, i+1)
 		check(t, v.PutBase(ctx, spool(t, v, i+1)))
 	}
 	prune := func(v *Vault) (deleted int, from uint64, _ error) {
-		deleted, err := v.Prune(ctx, must(v.Catalog(ctx)).Prune(timeline, time.Unix(1, 0)))
-		c := must(v.Catalog(ctx))
+		deleted, err := v.Prune(ctx, must.Get(v.Catalog(ctx)).Prune(timeline, time.Unix(1, 0)))
+		c := must.Get(v.Catalog(ctx))
 		if len(c.Missing()) > 0 {
 			t.Errorf("missing: %v", c.Missing())
 		}
 		return deleted, c.Intervals()[0].From.Index, err
 	}
-	if n, from, err := prune(must(Create(ctx, faulty{Store: store}, plain))); n != 0 || from != 1 || !errors.Is(err, fs.ErrPermission) {
+	if n, from, err := prune(must.Get(Create(ctx, faulty{Store: store}, plain))); n != 0 || from != 1 ||
+		!errors.Is(err, fs.ErrPermission) {
 		t.Errorf("a denied prune deleted %d objects and left index %d: %v", n, from, err)
 	}
 	if n, from, err := prune(v); n != 4 || from != 3 || err != nil {
@@ -241,7 +239,7 @@ func TestADeniedPruneLosesNothing(t *testing.T) {
 
 func TestVerificationsAreRecorded(t *testing.T) {
 	t.Parallel()
-	v := must(Create(t.Context(), folder(t.TempDir()), plain))
+	v := must.Get(Create(t.Context(), folder(t.TempDir()), plain))
 	want := []archive.Verification{
 		{Timeline: timeline, BaseIndex: 5, LastIndex: 9, Time: time.Unix(1, 1).UTC(), Reason: "the hashes differ"},
 		{Timeline: timeline, BaseIndex: 1, LastIndex: 5, Time: time.Unix(2, 0).UTC(), OK: true},
@@ -263,7 +261,7 @@ func TestTheManifestIsChecked(t *testing.T) {
 	if _, err := Create(ctx, folder(dir), Encryption{}); err == nil {
 		t.Error("an archive was created without a choice of encryption")
 	}
-	v := must(Create(ctx, folder(dir), plain))
+	v := must.Get(Create(ctx, folder(dir), plain))
 	check(t, v.Check(ctx))
 	for content, want := range map[string]error{
 		`{"version":2,"id":7}`:       archive.ErrVersion,
@@ -277,7 +275,7 @@ func TestTheManifestIsChecked(t *testing.T) {
 			t.Errorf("%q: %v, want %v", content, err, want)
 		}
 		_, _ = Create(ctx, folder(dir), plain)
-		if string(must(os.ReadFile(path))) != content {
+		if string(must.Get(os.ReadFile(path))) != content {
 			t.Errorf("%q was overwritten", content)
 		}
 	}

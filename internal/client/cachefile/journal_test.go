@@ -17,15 +17,9 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func records(path string) (j *Journal, got []string, err error) {
 	j, err = OpenJournal(path, [32]byte{1}, func(record []byte, _ int64) error {
@@ -41,10 +35,10 @@ func journalOf(t testing.TB, records ...string) (string, []byte) {
 	path := filepath.Join(t.TempDir(), "journal")
 	j := NewJournal(path, [32]byte{1})
 	for _, r := range records {
-		must(t, j.Append([]byte(r)))
+		must.Do(t, j.Append([]byte(r)))
 	}
 	data, err := os.ReadFile(path)
-	must(t, err)
+	must.Do(t, err)
 	return path, data
 }
 
@@ -55,7 +49,7 @@ func TestTornTailIsDiscardedAndOtherDamageRejected(t *testing.T) {
 	const each = frameSize + 3
 	check := func(what string, data []byte, want int) {
 		t.Helper()
-		must(t, os.WriteFile(path, data, 0o600))
+		must.Do(t, os.WriteFile(path, data, 0o600))
 		if _, got, err := records(path); want < 0 && !errors.Is(err, ErrUnusable) || want >= 0 && (err != nil || !slices.Equal(got, all[:want])) {
 			t.Errorf("%s: got %q, %v; want %d records", what, got, err, want)
 		}
@@ -77,12 +71,12 @@ func TestTornTailIsDiscardedAndOtherDamageRejected(t *testing.T) {
 	check("garbage at the end", append(slices.Clone(whole), whole...), 3)
 
 	j, _, err := records(path)
-	must(t, err)
-	must(t, j.Append([]byte("ten")))
+	must.Do(t, err)
+	must.Do(t, j.Append([]byte("ten")))
 	if _, got, err := records(path); err != nil || !slices.Equal(got, append(all, "ten")) {
 		t.Errorf("after an append to a torn journal: %q, %v", got, err)
 	}
-	must(t, os.Truncate(path, journalStart))
+	must.Do(t, os.Truncate(path, journalStart))
 	if err := j.Append(nil); !errors.Is(err, ErrJournalChanged) {
 		t.Errorf("append to a shortened journal: %v", err)
 	}
@@ -93,7 +87,7 @@ func TestUnwrittenSectorIsTornOnlyIfItMayBeUnsynced(t *testing.T) {
 	for _, after := range []int{10, maxUnsynced} {
 		path, data := journalOf(t, "one", strings.Repeat("x", 3*sectorSize), strings.Repeat("y", after))
 		clear(data[sectorSize : 2*sectorSize])
-		must(t, os.WriteFile(path, data, 0o600))
+		must.Do(t, os.WriteFile(path, data, 0o600))
 		if _, got, err := records(path); errors.Is(err, ErrUnusable) != (after == maxUnsynced) || len(got) != 1 {
 			t.Errorf("with %d bytes after it: %d records, %v", after, len(got), err)
 		}
@@ -107,7 +101,7 @@ func TestCopyFollowsTheModel(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 1))
 	for range 150 {
 		c, err := Open(path)
-		must(t, err)
+		must.Do(t, err)
 		head.Revision, head.Time = head.Revision+1, head.Time.Add(time.Second)
 		var changes []sdk.Event
 		for i := range 10 {
@@ -126,10 +120,10 @@ func TestCopyFollowsTheModel(t *testing.T) {
 		}
 		want := slices.SortedFunc(maps.Values(model), func(a, b sdk.KV) int { return strings.Compare(a.Key, b.Key) })
 		var overlaid []sdk.KV
-		must(t, c.Each(changes, func(kv sdk.KV) error { overlaid = append(overlaid, kv); return nil }))
-		must(t, c.Append(head.Revision, head.Time, changes))
+		must.Do(t, c.Each(changes, func(kv sdk.KV) error { overlaid = append(overlaid, kv); return nil }))
+		must.Do(t, c.Append(head.Revision, head.Time, changes))
 		if rnd.IntN(30) == 0 {
-			must(t, c.Merge())
+			must.Do(t, c.Merge())
 		}
 		head.Version, head.Keys = version, len(want)
 		if gotHead, got, err := Read(path, "/a/"); err != nil || gotHead != head || !reflect.DeepEqual(got, want) || !reflect.DeepEqual(overlaid, want) {
@@ -142,17 +136,17 @@ func TestBaseKeepsItsOwnAgeAndOutdatesTheJournalWhenReplaced(t *testing.T) {
 	t.Parallel()
 	path, head, keys := written(t)
 	base, err := os.ReadFile(path)
-	must(t, err)
+	must.Do(t, err)
 	c, err := Open(path)
-	must(t, err)
-	must(t, c.Append(20, head.Time.Add(time.Hour), []sdk.Event{{Type: sdk.Delete, KV: keys[0]}}))
+	must.Do(t, err)
+	must.Do(t, c.Append(20, head.Time.Add(time.Hour), []sdk.Event{{Type: sdk.Delete, KV: keys[0]}}))
 	if now, _ := os.ReadFile(path); !bytes.Equal(now, base) {
 		t.Error("the base, which earlier releases read alone, has changed")
 	}
 	// An earlier release replaces the base and leaves the journal.
 	head.Revision = 10
 	_, err = Write(path+".new", head, slices.Values(keys))
-	must(t, errors.Join(err, os.Rename(path+".new", path)))
+	must.Do(t, errors.Join(err, os.Rename(path+".new", path)))
 	if got, gotKeys, err := Read(path, "/a/"); err != nil || got.Revision != 10 || len(gotKeys) != 2 {
 		t.Errorf("got %+v, %v, %v", got, gotKeys, err)
 	}
@@ -172,7 +166,7 @@ func TestKeysAreEncodedAsEarlierReleasesReadThem(t *testing.T) {
 	t.Parallel()
 	kv := sdk.KV{Key: "k", Value: []byte("v"), CreateRevision: 1, ModRevision: 2, Version: 3, Lease: -4}
 	want, err := proto.Marshal(&mvccpb.KeyValue{Key: []byte("k"), Value: []byte("v"), CreateRevision: 1, ModRevision: 2, Version: 3, Lease: -4})
-	must(t, err)
+	must.Do(t, err)
 	if got := appendFields(appendKey(nil, kv.Key), kv); !bytes.Equal(got, want) {
 		t.Errorf("encoded as %x, want %x", got, want)
 	}
@@ -189,13 +183,13 @@ func FuzzJournal(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		path, _, _ := written(t)
 		c, err := Open(path)
-		must(t, err)
-		must(t, c.journal.Append(data))
+		must.Do(t, err)
+		must.Do(t, c.journal.Append(data))
 		_, keys, err := ReadAny(path)
 		if err != nil && !errors.Is(err, ErrUnusable) || !slices.IsSortedFunc(keys, func(a, b sdk.KV) int { return strings.Compare(a.Key, b.Key) }) {
 			t.Errorf("got %v, %v", keys, err)
 		}
-		must(t, os.WriteFile(path, data, 0o600))
+		must.Do(t, os.WriteFile(path, data, 0o600))
 		if j, _, err := records(path); err != nil && !errors.Is(err, ErrUnusable) || err == nil && j.Size() > int64(len(data)) {
 			t.Errorf("got %+v, %v", j, err)
 		}
@@ -216,17 +210,17 @@ func BenchmarkDay(b *testing.B) {
 			}
 			return head, err
 		})
-		must(b, err)
+		must.Do(b, err)
 		appends := 0
 		for ; !c.Outgrown(); appends++ {
 			var changes []sdk.Event
 			for i := range perAppend {
 				changes = append(changes, sdk.Event{KV: kv(i*keys/perAppend + rand.IntN(keys/perAppend))})
 			}
-			must(b, c.Append(1, time.Now(), changes))
+			must.Do(b, c.Append(1, time.Now(), changes))
 		}
 		size, start := c.Size(), time.Now()
-		must(b, c.Merge())
+		must.Do(b, c.Merge())
 		b.ReportMetric(time.Since(start).Seconds(), "s/merge")
 		b.ReportMetric(float64(size)*appendsPerDay/float64(appends)/1e9, "GB/day")
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 var allModes = []vfs.CrashMode{vfs.CrashDrop, vfs.CrashRandom, vfs.CrashTorn, vfs.CrashKeep}
@@ -29,11 +30,11 @@ func seeds(t *testing.T, n uint64, body func(t *testing.T, rng *rand.Rand, mode 
 func TestCrashNeverLosesWhatWasSynced(t *testing.T) {
 	seeds(t, 20, func(t *testing.T, rng *rand.Rand, mode vfs.CrashMode) {
 		m := vfs.NewMem()
-		must(t, vfs.EnsureDir(m, "/d"))
+		must.Do(t, vfs.EnsureDir(m, "/d"))
 		f := create(t, m, "/d/f", strings.Repeat("s", 10000))
-		must(t, f.Sync(), m.SyncDir("/d"))
+		must.Do(t, f.Sync(), m.SyncDir("/d"))
 		_, err := f.WriteAt(bytes.Repeat([]byte("u"), 3000), 9000)
-		must(t, err)
+		must.Do(t, err)
 		got := read(t, m.Crash(rng, mode), "/d/f")
 		if len(got) < 10000 || got[:9000] != strings.Repeat("s", 9000) {
 			t.Fatalf("synced content is gone: %d bytes left", len(got))
@@ -64,9 +65,9 @@ func TestCrashNeverLosesWhatWasSynced(t *testing.T) {
 func TestRandomCrashKeepsSomeSectorsAndLosesOthers(t *testing.T) {
 	m := vfs.NewMem()
 	f := create(t, m, "/f", strings.Repeat("s", 64*vfs.Sector))
-	must(t, f.Sync(), m.SyncDir("/"))
+	must.Do(t, f.Sync(), m.SyncDir("/"))
 	_, err := f.WriteAt(bytes.Repeat([]byte("u"), 64*vfs.Sector), 0)
-	must(t, err)
+	must.Do(t, err)
 	got := read(t, m.Crash(rand.New(rand.NewPCG(1, 1)), vfs.CrashRandom), "/f")
 	kept := 0
 	for at := 0; at < len(got); at += vfs.Sector {
@@ -88,11 +89,11 @@ func TestNamesAreDurableOnlyAfterSyncDir(t *testing.T) {
 		m := vfs.NewMem()
 		for _, name := range []string{"old", "gone"} {
 			f := create(t, m, name, name)
-			must(t, f.Sync(), f.Close())
+			must.Do(t, f.Sync(), f.Close())
 		}
-		must(t, m.SyncDir("/"))
+		must.Do(t, m.SyncDir("/"))
 		f := create(t, m, "new", "new")
-		must(t, f.Sync(), m.Rename("new", "old"), m.Remove("gone"))
+		must.Do(t, f.Sync(), m.Rename("new", "old"), m.Remove("gone"))
 
 		after := m.Crash(rng, mode)
 		if got := read(t, after, "old"); got != "old" && got != "new" {
@@ -102,7 +103,7 @@ func TestNamesAreDurableOnlyAfterSyncDir(t *testing.T) {
 		if want := "<none>oldgone"; mode == vfs.CrashDrop && got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
-		must(t, m.SyncDir("/"))
+		must.Do(t, m.SyncDir("/"))
 		after = m.Crash(rng, mode)
 		got = fmt.Sprint(read(t, after, "new"), read(t, after, "old"), read(t, after, "gone"))
 		if want := "<none>new<none>"; got != want {
@@ -113,8 +114,8 @@ func TestNamesAreDurableOnlyAfterSyncDir(t *testing.T) {
 
 func TestFilesInUnsyncedDirectoryAreLost(t *testing.T) {
 	m := vfs.NewMem()
-	must(t, m.MkdirAll("/d", vfs.DirPerm))
-	must(t, create(t, m, "/d/f", "x").Sync(), m.SyncDir("/d"))
+	must.Do(t, m.MkdirAll("/d", vfs.DirPerm))
+	must.Do(t, create(t, m, "/d/f", "x").Sync(), m.SyncDir("/d"))
 	after := m.Crash(rand.New(rand.NewPCG(0, 0)), vfs.CrashDrop)
 	if got := read(t, after, "/d/f"); got != "<none>" {
 		t.Errorf("got %q, want nothing: the directory itself was never synced", got)
@@ -125,9 +126,9 @@ func TestFilesInUnsyncedDirectoryAreLost(t *testing.T) {
 // directory may have been killed before it synced the parent.
 func TestEnsureDirSyncsExistingDirectory(t *testing.T) {
 	m := vfs.NewMem()
-	must(t, m.MkdirAll("/d", vfs.DirPerm))
+	must.Do(t, m.MkdirAll("/d", vfs.DirPerm))
 	m.Kill()
-	must(t, vfs.EnsureDir(m, "/d"), create(t, m, "/d/f", "x").Sync(), m.SyncDir("/d"))
+	must.Do(t, vfs.EnsureDir(m, "/d"), create(t, m, "/d/f", "x").Sync(), m.SyncDir("/d"))
 	after := m.Crash(rand.New(rand.NewPCG(0, 0)), vfs.CrashDrop)
 	if got := read(t, after, "/d/f"); got != "x" {
 		t.Errorf("got %q, want what was synced", got)
@@ -142,7 +143,7 @@ func TestEqualSeedsGiveEqualCrashes(t *testing.T) {
 	dump := func(seed uint64) (out string) {
 		after := m.Crash(rand.New(rand.NewPCG(seed, 0)), vfs.CrashRandom)
 		names, err := after.ReadDir("/")
-		must(t, err)
+		must.Do(t, err)
 		for _, n := range names {
 			out += n + read(t, after, n)
 		}
@@ -159,11 +160,11 @@ func TestEqualSeedsGiveEqualCrashes(t *testing.T) {
 func TestCrashMayUndoUnsyncedTruncate(t *testing.T) {
 	m := vfs.NewMem()
 	f := create(t, m, "f", strings.Repeat("a", 9000))
-	must(t, f.Sync(), m.SyncDir("/"), f.Truncate(100))
+	must.Do(t, f.Sync(), m.SyncDir("/"), f.Truncate(100))
 	if got := read(t, m.Crash(nil, vfs.CrashDrop), "f"); got != strings.Repeat("a", 9000) {
 		t.Errorf("got %d bytes, want all 9000 back", len(got))
 	}
-	must(t, f.Sync(), f.Truncate(9000), f.Sync())
+	must.Do(t, f.Sync(), f.Truncate(9000), f.Sync())
 	if got := read(t, m.Crash(nil, vfs.CrashDrop), "f"); got != strings.Repeat("a", 100)+strings.Repeat("\x00", 8900) {
 		t.Error("shrinking and growing left old bytes behind")
 	}
@@ -183,7 +184,7 @@ func TestFullMemoryDiskRefusesToGrow(t *testing.T) {
 		t.Errorf("Free: got %d, %v, want 100", free, err)
 	}
 	_, err := f.WriteAt([]byte("b"), 0)
-	must(t, err)
+	must.Do(t, err)
 }
 
 func TestFaultInjectsIntoSingleOperations(t *testing.T) {
@@ -195,9 +196,9 @@ func TestFaultInjectsIntoSingleOperations(t *testing.T) {
 		return inject(op)
 	})
 	f, err := fault.OpenFile("f", os.O_RDWR|os.O_CREATE, vfs.FilePerm)
-	must(t, err)
+	must.Do(t, err)
 	_, err = f.Write([]byte("0123"))
-	must(t, err)
+	must.Do(t, err)
 
 	inject = func(op vfs.Op) error {
 		if op.Kind != vfs.OpWrite || op.Off != 4 || op.Len != 4 || op.Name != "f" {

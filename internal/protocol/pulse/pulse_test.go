@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
@@ -40,7 +41,7 @@ func TestCachesStayCurrentAndNoticeAnOutageWithinTwoIntervals(t *testing.T) {
 		a, b := c.cache(t, "a/"), c.cache(t, "b/")
 		time.Sleep(pulse.Overdue)
 		sent := c.during(time.Minute)
-		rev := must[sdk.PutResult](t)(m.Client(t).Put(t.Context(), "elsewhere", nil)).Header.Revision
+		rev := must.Have(m.Client(t).Put(t.Context(), "elsewhere", nil))(t).Header.Revision
 		if quiet := len(sent)+len(c.during(pulse.Overdue)) == 0; quiet == c.old {
 			t.Errorf("an idle client sent %v", sent)
 		}
@@ -79,21 +80,21 @@ func TestARegistrarRepairsItsKeysAndOtherwiseOnlyRenews(t *testing.T) {
 	withAndWithoutPulse(t, func(t *testing.T, m *membertest.Member, c *client) {
 		cfg := registrar.Config{Services: []registrar.ServiceConfig{{Name: "web", ID: "one", Addr: "10.0.0.1"}}}
 		cfg.Node.Name, cfg.Store.Endpoints = "h", []string{"127.0.0.1:1"}
-		r := must[*registrar.Registrar](t)(registrar.Open(t.Context(), cfg, registrar.Options{Store: registrar.NewStore(c.Client)}))
+		r := must.Have(registrar.Open(t.Context(), cfg, registrar.Options{Store: registrar.NewStore(c.Client)}))(t)
 		defer r.Abandon()
 		time.Sleep(80 * time.Second)
 		if sent := c.during(90 * time.Second); (len(sent) == 1) == c.old || sent["LeaseKeepAlive"] > 10 {
 			t.Errorf("an idle registrar sent %v", sent)
 		}
 		admin, key := m.Client(t), discovery.Ref{NS: "default", Svc: "web", ID: "one"}.InstanceKey()
-		stored := func() []sdk.KV { return must[sdk.GetResult](t)(admin.Get(t.Context(), key)).KVs }
+		stored := func() []sdk.KV { return must.Have(admin.Get(t.Context(), key))(t).KVs }
 		want := stored()[0]
-		must[sdk.PutResult](t)(admin.Put(t.Context(), key, []byte("overwritten"), sdk.WithLease(want.Lease)))
+		must.Have(admin.Put(t.Context(), key, []byte("overwritten"), sdk.WithLease(want.Lease)))(t)
 		time.Sleep(67 * time.Second)
 		if string(stored()[0].Value) != string(want.Value) {
 			t.Error("the overwritten record was not repaired")
 		}
-		must[sdk.DeleteResult](t)(admin.Delete(t.Context(), key))
+		must.Have(admin.Delete(t.Context(), key))(t)
 		time.Sleep(registrar.DefaultTTL * 2 / 5)
 		if len(stored()) != 1 {
 			t.Error("the deleted record was not repaired within one renewal")
@@ -112,10 +113,12 @@ func TestARestartedAgentRewritesOneUnchangedInstance(t *testing.T) {
 		run := func() (written string) {
 			before := m.View().KV.Rev()
 			hooks := hostrecord.Hooks{OnLease: func(hostrecord.Lease) {}}
-			r := must[*registrar.Registrar](t)(registrar.Open(t.Context(), cfg, registrar.Options{Store: registrar.NewStore(c), Internal: hooks}))
+			r := must.Have(registrar.Open(t.Context(), cfg, registrar.Options{
+				Store: registrar.NewStore(c), Internal: hooks,
+			}))(t)
 			defer r.Abandon()
 			time.Sleep(15 * time.Second)
-			for _, kv := range must[sdk.GetResult](t)(c.Get(t.Context(), discovery.Prefix, sdk.WithPrefix())).KVs {
+			for _, kv := range must.Have(c.Get(t.Context(), discovery.Prefix, sdk.WithPrefix()))(t).KVs {
 				_, ref, _ := discovery.ParseKey(kv.Key)
 				if kv.ModRevision > before {
 					written += ref.Svc
@@ -137,12 +140,12 @@ func TestAnAuditRevealsOnlyWhatTheUserMayRead(t *testing.T) {
 		membertest.Grant(t, root, "u", authpb.Permission_READWRITE, "own/")
 		membertest.Grant(t, root, "u", authpb.Permission_WRITE, "blind/")
 		u := m.Login(t, "u")
-		lease := must[sdk.Lease](t)(u.Grant(t.Context(), time.Minute)).ID
+		lease := must.Have(u.Grant(t.Context(), time.Minute))(t).ID
 		put := func(key string, opts ...sdk.Option) int64 {
-			return must[sdk.PutResult](t)(root.Put(t.Context(), key, nil, opts...)).Header.Revision
+			return must.Have(root.Put(t.Context(), key, nil, opts...))(t).Header.Revision
 		}
 		audit := func() (a pulse.Audit) {
-			must[sdk.Lease](t)(u.KeepAliveOnce(pulse.WithAudit(t.Context(), &a, "own/a", "own/missing", "secret"), lease))
+			must.Have(u.KeepAliveOnce(pulse.WithAudit(t.Context(), &a, "own/a", "own/missing", "secret"), lease))(t)
 			return a
 		}
 		own, last := put("own/a", sdk.WithLease(lease)), put("secret")
@@ -166,7 +169,7 @@ func TestAClientWithoutWatchesLearnsOfChangesAndOfItsRemoval(t *testing.T) {
 		var members pulse.MemberCache[int]
 		fetches := 0
 		fetched := func() int {
-			return must[int](t)(members.Get(c.tracker, func() (int, error) { fetches++; return fetches, nil }))
+			return must.Have(members.Get(c.tracker, func() (int, error) { fetches++; return fetches, nil }))(t)
 		}
 		time.Sleep(3 * pulse.Interval)
 		before, current := c.tracker.Current()
@@ -175,7 +178,7 @@ func TestAClientWithoutWatchesLearnsOfChangesAndOfItsRemoval(t *testing.T) {
 			t.Fatalf("current: %t, fetches: %d, requests: %v", current, fetches, c.sent)
 		}
 
-		must[*pb.AuthRoleAddResponse](t)(auth.RoleAdd(t.Context(), &pb.AuthRoleAddRequest{Name: "new"}))
+		must.Have(auth.RoleAdd(t.Context(), &pb.AuthRoleAddRequest{Name: "new"}))(t)
 		time.Sleep(time.Second)
 		if s, _ := c.tracker.Current(); s.AuthRevision != before.AuthRevision+1 || fetched() != 1 {
 			t.Errorf("after a new role: got %+v and %d fetches; had %+v", s.Stamp, fetches, before.Stamp)
@@ -187,7 +190,7 @@ func TestAClientWithoutWatchesLearnsOfChangesAndOfItsRemoval(t *testing.T) {
 		if fetched() != 2 {
 			t.Error("the member list was not fetched after it changed")
 		}
-		must[*pb.AuthUserDeleteResponse](t)(auth.UserDelete(t.Context(), &pb.AuthUserDeleteRequest{Name: "u"}))
+		must.Have(auth.UserDelete(t.Context(), &pb.AuthUserDeleteRequest{Name: "u"}))(t)
 		for range 2 {
 			time.Sleep(time.Second)
 			if _, current := c.tracker.Current(); current {
@@ -205,7 +208,7 @@ func TestOrdinaryWatchesGetNoBeats(t *testing.T) {
 		c.cache(t, "a/")
 		ctx, cancel := context.WithTimeout(t.Context(), 3*pulse.Interval)
 		defer cancel()
-		if r, err := must[pb.Watch_WatchClient](t)(pb.NewWatchClient(c.Conn()).Watch(ctx)).Recv(); err == nil {
+		if r, err := must.Have(pb.NewWatchClient(c.Conn()).Watch(ctx))(t).Recv(); err == nil {
 			t.Errorf("got %v", r)
 		}
 

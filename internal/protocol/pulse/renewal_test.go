@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -18,7 +19,7 @@ func host(t *testing.T, c *client) *registrar.Registrar {
 	c.cache(t, "a/")
 	var cfg registrar.Config
 	cfg.Node.Name, cfg.Store.Endpoints = "h", []string{"127.0.0.1:1"}
-	r := must[*registrar.Registrar](t)(registrar.Open(t.Context(), cfg, registrar.Options{Store: registrar.NewStore(c.Client)}))
+	r := must.Have(registrar.Open(t.Context(), cfg, registrar.Options{Store: registrar.NewStore(c.Client)}))(t)
 	t.Cleanup(func() { r.Abandon() })
 	setPort(t, r, 80)
 	time.Sleep(80 * time.Second)
@@ -85,29 +86,31 @@ func TestAuditsFollowEveryChangeOfALease(t *testing.T) {
 		c, random := m.Client(t), rand.New(rand.NewPCG(1, 2))
 		leases := []int64{0}
 		for range 3 {
-			leases = append(leases, must[sdk.Lease](t)(c.Grant(t.Context(), time.Hour)).ID)
+			leases = append(leases, must.Have(c.Grant(t.Context(), time.Hour))(t).ID)
 		}
 		for step := range 400 {
 			switch key := fmt.Sprint("k", random.IntN(8)); random.IntN(10) {
 			case 0:
-				must[sdk.DeleteResult](t)(c.Delete(t.Context(), key))
+				must.Have(c.Delete(t.Context(), key))(t)
 			case 1:
 				_ = c.Compact(t.Context(), m.View().KV.Rev()) // fails if nothing has changed
 			default:
-				must[sdk.PutResult](t)(c.Put(t.Context(), key, fmt.Append(nil, step), sdk.WithLease(leases[random.IntN(len(leases))])))
+				must.Have(c.Put(
+					t.Context(), key, fmt.Append(nil, step), sdk.WithLease(leases[random.IntN(len(leases))]),
+				))(t)
 			}
 			if random.IntN(2) == 0 {
 				continue
 			}
 			lease := leases[1+random.IntN(3)]
 			got, want := pulse.Audit{}, pulse.Audit{Revision: m.View().KV.Rev(), Repeats: true}
-			for _, kv := range must[sdk.GetResult](t)(c.Get(t.Context(), "k", sdk.WithPrefix())).KVs {
+			for _, kv := range must.Have(c.Get(t.Context(), "k", sdk.WithPrefix()))(t).KVs {
 				if kv.Lease == lease {
 					want.Names, want.Contents = pulse.Add(want.Names, kv.Key), pulse.Add(want.Contents, kv.Key, string(kv.Value))
 					want.Newest = max(want.Newest, kv.ModRevision)
 				}
 			}
-			must[sdk.Lease](t)(c.KeepAliveOnce(pulse.WithAudit(t.Context(), &got), lease))
+			must.Have(c.KeepAliveOnce(pulse.WithAudit(t.Context(), &got), lease))(t)
 			if got != want {
 				t.Fatalf("step %d: got %+v, want %+v", step, got, want)
 			}

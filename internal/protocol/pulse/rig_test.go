@@ -17,19 +17,10 @@ import (
 
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
 )
-
-func must[T any](t *testing.T) func(T, error) T {
-	return func(v T, err error) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return v
-	}
-}
 
 // A client counts the requests that it sends. It reaches one member by two endpoints.
 type client struct {
@@ -60,7 +51,7 @@ func connect(t *testing.T, m *membertest.Member, user string, old bool) *client 
 		cfg.Username, cfg.Password = user, membertest.Password
 	}
 	cfg.Internal.Dial = []grpc.DialOption{grpc.WithChainUnaryInterceptor(c.unary), grpc.WithChainStreamInterceptor(c.stream)}
-	c.Client = must[*sdk.Client](t)(sdk.Open(t.Context(), cfg))
+	c.Client = must.Have(sdk.Open(t.Context(), cfg))(t)
 	t.Cleanup(func() { c.Close() })
 	c.tracker = pulse.Of(c.Conn())
 	c.tracker.SetPatient()
@@ -144,7 +135,7 @@ func (c *client) during(d time.Duration) map[string]int {
 }
 
 func (c *client) cache(t *testing.T, prefix string) *cache.Cache {
-	keys := must[*cache.Cache](t)(cache.Open(t.Context(), cache.Config{Client: c.Client, Prefix: prefix}))
+	keys := must.Have(cache.Open(t.Context(), cache.Config{Client: c.Client, Prefix: prefix}))(t)
 	t.Cleanup(func() { keys.Close() })
 	if _, err := keys.Wait(t.Context(), 0); err != nil {
 		t.Fatal(err)

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -105,7 +106,7 @@ func connectSlowly(t *testing.T, m *membertest.Member) (*client, *slowNetwork) {
 		return n.wrap(conn, addr), nil
 	}}
 	cfg.Internal.Dial = []grpc.DialOption{grpc.WithUnaryInterceptor(c.unary), grpc.WithStreamInterceptor(c.stream)}
-	c.Client = must[*sdk.Client](t)(sdk.Open(t.Context(), cfg))
+	c.Client = must.Have(sdk.Open(t.Context(), cfg))(t)
 	t.Cleanup(func() { c.Close() })
 	c.tracker = pulse.Of(c.Conn())
 	c.tracker.SetPatient()
@@ -169,7 +170,7 @@ func TestAnAgentLeavesOneFrozenMemberAndClosesItsConnection(t *testing.T) {
 		host(t, c)
 		keys := c.cache(t, "b/")
 		network.freeze(20*time.Second, network.last.Load().(string))
-		written := must[sdk.PutResult](t)(m.Client(t).Put(t.Context(), "b/1", nil))
+		written := must.Have(m.Client(t).Put(t.Context(), "b/1", nil))(t)
 
 		ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second)
 		defer cancel()
@@ -190,7 +191,7 @@ func TestAShortLeaseDoesNotWaitForAMemberThatHoldsItsRenewal(t *testing.T) {
 		var cfg registrar.Config
 		cfg.Node.Name, cfg.Lease.TTL, cfg.Store.Endpoints = "h", 12*time.Second, []string{"127.0.0.1:1"}
 		options := registrar.Options{Store: registrar.NewStore(c.Client)}
-		r := must[*registrar.Registrar](t)(registrar.Open(t.Context(), cfg, options))
+		r := must.Have(registrar.Open(t.Context(), cfg, options))(t)
 		defer r.Abandon()
 		setPort(t, r, 80)
 		time.Sleep(time.Second)
@@ -219,7 +220,7 @@ func TestBackgroundCallsLeaveAMemberThatReportsNoLeader(t *testing.T) {
 		}
 		cfg := sdk.Config{Endpoints: slowEndpoints, Dial: m.Dial}
 		cfg.Internal.Dial = []grpc.DialOption{grpc.WithUnaryInterceptor(intercept)}
-		c := must[*sdk.Client](t)(sdk.Open(t.Context(), cfg))
+		c := must.Have(sdk.Open(t.Context(), cfg))(t)
 		defer c.Close()
 
 		began := time.Now()
@@ -242,7 +243,7 @@ func TestABackgroundCallWaitsForASlowLogin(t *testing.T) {
 		}
 		cfg := sdk.Config{Endpoints: slowEndpoints, Dial: m.Dial, Username: "root", Password: membertest.Password}
 		cfg.Internal.Dial = []grpc.DialOption{grpc.WithUnaryInterceptor(slow)}
-		c := must[*sdk.Client](t)(sdk.Open(t.Context(), cfg))
+		c := must.Have(sdk.Open(t.Context(), cfg))(t)
 		defer c.Close()
 
 		if _, err := c.Put(clientinfo.Background(t.Context(), 0), "k", nil); err != nil {
@@ -256,11 +257,11 @@ func TestACacheNoticesARevertedStoreThatSendsNoBeat(t *testing.T) {
 		var network membertest.Network
 		network.Set("a:1", m)
 		cfg := sdk.Config{Endpoints: []string{"a:1"}, Dial: network.Dial}
-		c := &client{Client: must[*sdk.Client](t)(sdk.Open(t.Context(), cfg))}
+		c := &client{Client: must.Have(sdk.Open(t.Context(), cfg))(t)}
 		t.Cleanup(func() { c.Close() })
 		keys, older := c.cache(t, "a/"), m.Clone(t)
 		for range 5 {
-			must[sdk.PutResult](t)(c.Put(t.Context(), "a/1", nil))
+			must.Have(c.Put(t.Context(), "a/1", nil))(t)
 		}
 		time.Sleep(time.Minute)
 
@@ -277,7 +278,7 @@ func TestAClientStopsDialingOnceAMemberHasAnswered(t *testing.T) {
 		c, network := connectSlowly(t, m)
 		network.freeze(time.Second, slowEndpoints[0])
 		network.freeze(5*time.Second, slowEndpoints[1:]...)
-		must[sdk.PutResult](t)(c.Put(t.Context(), "k", nil))
+		must.Have(c.Put(t.Context(), "k", nil))(t)
 		time.Sleep(time.Second)
 		if open := network.open.Load(); open != 1 {
 			t.Errorf("the client has %d connections", open)
@@ -292,7 +293,7 @@ func TestHealthGetsThroughASlowMemberOnAShortLease(t *testing.T) {
 		var cfg registrar.Config
 		cfg.Node.Name, cfg.Lease.TTL, cfg.Store.Endpoints = "h", 15*time.Second, []string{"127.0.0.1:1"}
 		options := registrar.Options{Store: registrar.NewStore(c.Client)}
-		r := must[*registrar.Registrar](t)(registrar.Open(t.Context(), cfg, options))
+		r := must.Have(registrar.Open(t.Context(), cfg, options))(t)
 		defer r.Abandon()
 		setPort(t, r, 80)
 		time.Sleep(time.Second)

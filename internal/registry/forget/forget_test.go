@@ -11,19 +11,13 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
 func TestHostIsForgottenOnlyIfItIsGone(t *testing.T) {
 	ctx, c := t.Context(), membertest.Open(t).Client(t)
-	live, then := must(c.Grant(ctx, time.Hour)).ID, time.Unix(1e9, 0)
+	live, then := must.Get(c.Grant(ctx, time.Hour)).ID, time.Unix(1e9, 0)
 	lost := hostrecord.Encode(hostrecord.Host{Lease: live + 1, Lost: then})
 	for name, test := range map[string]struct {
 		record []byte
@@ -40,16 +34,17 @@ func TestHostIsForgottenOnlyIfItIsGone(t *testing.T) {
 		"old agent":        {nil, "h1", ErrUp},
 		"unknown":          {nil, "", ErrNoRecord},
 	} {
-		must(c.Delete(ctx, "/muster/", sdk.WithPrefix()))
+		must.Get(c.Delete(ctx, "/muster/", sdk.WithPrefix()))
 		if test.record != nil {
-			must(c.Put(ctx, hostrecord.HostKey("h1"), test.record))
+			must.Get(c.Put(ctx, hostrecord.HostKey("h1"), test.record))
 		}
 		var instances []*catalog.InstanceView
 		if test.owner != "" {
 			instances = append(instances, &catalog.InstanceView{Lease: live, Instance: discovery.Instance{Owner: test.owner}})
 		}
 		_, err := Host(ctx, c, "h1", instances...)
-		if kept := must(c.Get(ctx, hostrecord.HostKey("h1"))).Count == 1; !errors.Is(err, test.want) || kept != (err != nil && test.record != nil) {
+		if kept := must.Get(c.Get(ctx, hostrecord.HostKey("h1"))).Count == 1; !errors.Is(err, test.want) ||
+			kept != (err != nil && test.record != nil) {
 			t.Errorf("%s: got %v, want %v; record kept: %t", name, err, test.want, kept)
 		}
 	}
@@ -57,8 +52,11 @@ func TestHostIsForgottenOnlyIfItIsGone(t *testing.T) {
 
 func TestExternalNodeIsNotForgotten(t *testing.T) {
 	ctx, c := t.Context(), membertest.Open(t).Client(t)
-	must(c.Put(ctx, hostrecord.AddressKey("rds"), hostrecord.Encode(hostrecord.Address{Addr: "10.0.0.1", Details: &hostrecord.Details{External: true}})))
-	if _, err := Host(ctx, c, "rds"); !errors.Is(err, ErrUp) || must(c.Get(ctx, hostrecord.AddressKey("rds"))).Count != 1 {
+	must.Get(c.Put(ctx, hostrecord.AddressKey("rds"), hostrecord.Encode(hostrecord.Address{
+		Addr: "10.0.0.1", Details: &hostrecord.Details{External: true},
+	})))
+	if _, err := Host(ctx, c, "rds"); !errors.Is(err, ErrUp) ||
+		must.Get(c.Get(ctx, hostrecord.AddressKey("rds"))).Count != 1 {
 		t.Errorf("got %v, want a refusal that keeps the node", err)
 	}
 }
@@ -67,19 +65,21 @@ func TestHostTakesItsAddressAndVanishedServicesAlong(t *testing.T) {
 	ctx, c := t.Context(), membertest.Open(t).Client(t)
 	const services = 2*batch + 1
 	for _, node := range []string{"h1", "h10"} {
-		must(c.Put(ctx, hostrecord.HostKey(node), hostrecord.Encode(hostrecord.Host{})))
-		must(c.Put(ctx, hostrecord.AddressKey(node), hostrecord.Encode(hostrecord.Address{Addr: "10.0.0.1"})))
+		must.Get(c.Put(ctx, hostrecord.HostKey(node), hostrecord.Encode(hostrecord.Host{})))
+		must.Get(c.Put(ctx, hostrecord.AddressKey(node), hostrecord.Encode(hostrecord.Address{Addr: "10.0.0.1"})))
 		for i := range services {
-			must(c.Put(ctx, hostrecord.VanishedKey(node, fmt.Sprint("s", i)), hostrecord.Encode(hostrecord.Vanished{Node: node})))
+			must.Get(c.Put(ctx, hostrecord.VanishedKey(node, fmt.Sprint("s", i)), hostrecord.Encode(hostrecord.Vanished{
+				Node: node,
+			})))
 		}
 	}
-	if r := must(Host(ctx, c, "h1")); len(r.Vanished) != services || r.Vanished[0] != "h1/s0" {
+	if r := must.Get(Host(ctx, c, "h1")); len(r.Vanished) != services || r.Vanished[0] != "h1/s0" {
 		t.Errorf("forgot %v", r.Vanished)
 	}
-	if left := must(c.Get(ctx, "/muster/", sdk.WithPrefix())).Count; left != services+2 {
+	if left := must.Get(c.Get(ctx, "/muster/", sdk.WithPrefix())).Count; left != services+2 {
 		t.Errorf("%d keys are left, want the %d keys of the other host", left, services+2)
 	}
-	must(Service(ctx, c, "h10", "s0"))
+	must.Get(Service(ctx, c, "h10", "s0"))
 	if _, err := Service(ctx, c, "h10", "s0"); !errors.Is(err, ErrNoRecord) {
 		t.Errorf("forgetting a service twice: %v", err)
 	}
@@ -98,9 +98,11 @@ func (s racingStore) Get(ctx context.Context, key string, opts ...sdk.Option) (s
 
 func TestHostThatReturnsMeanwhileKeepsItsRecord(t *testing.T) {
 	ctx, c := t.Context(), membertest.Open(t).Client(t)
-	must(c.Put(ctx, hostrecord.HostKey("h1"), hostrecord.Encode(hostrecord.Host{})))
+	must.Get(c.Put(ctx, hostrecord.HostKey("h1"), hostrecord.Encode(hostrecord.Host{})))
 	s := racingStore{c, func() {
-		must(c.Put(ctx, hostrecord.HostKey("h1"), hostrecord.Encode(hostrecord.Host{Lease: must(c.Grant(ctx, time.Hour)).ID})))
+		must.Get(c.Put(ctx, hostrecord.HostKey("h1"), hostrecord.Encode(hostrecord.Host{
+			Lease: must.Get(c.Grant(ctx, time.Hour)).ID,
+		})))
 	}}
 	if _, err := Host(ctx, s, "h1"); !errors.Is(err, ErrUp) {
 		t.Errorf("got %v, want ErrUp", err)

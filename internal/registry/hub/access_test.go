@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -66,7 +67,7 @@ func TestAliasIsWithheldWhileItsHolderIsHidden(t *testing.T) {
 			{"shop", "b", ""},
 		} {
 			r.put(discovery.ServiceKey(step.ns, step.name), (&discovery.Service{Aliases: []string{"payments"}}).Encode())
-			must(r, open.sync())
+			must.Do(r, open.sync())
 			for _, f := range []*replica{open, r.follow(c, baseTopic)} {
 				var got string
 				for key := range f.topics[baseTopic].records {
@@ -115,7 +116,7 @@ func TestCallerSeesOnlyWhatItMayRead(t *testing.T) {
 		}
 		check := func() {
 			for _, u := range users {
-				must(r, u.f.sync())
+				must.Do(r, u.f.sync())
 				for i, topic := range topics {
 					s := u.f.topics[topic]
 					got := len(s.records)
@@ -161,18 +162,18 @@ func TestOpenStreamOutlivesItsTokenAndUnrelatedRoleChanges(t *testing.T) {
 		r.grant("alice", discovery.Prefix)
 		f := r.follow(r.member.Login(r.T, "alice"), web)
 		for began := time.Now(); time.Since(began) < 6*time.Minute; { // tokens last 5 minutes
-			must(r, f.next())
+			must.Do(r, f.next())
 		}
 		before := f.last.Auth
 		r.grant("bob", "/other/")
 		changed := time.Now()
-		must(r, f.next())
+		must.Do(r, f.next())
 		if !f.last.Auth.Enabled || f.last.Auth.Revision <= before.Revision || time.Since(changed) > time.Second {
 			r.Errorf("%v after a role change, the epoch is %+v; it was %+v", time.Since(changed), f.last.Auth, before)
 		}
 		r.register(instance("default", "web", "a"))
-		must(r, f.subscribe(baseTopic))
-		must(r, f.sync())
+		must.Do(r, f.subscribe(baseTopic))
+		must.Do(r, f.sync())
 		if len(f.topics[web].records) != 1 || len(f.topics[baseTopic].records) != 1 {
 			r.Errorf("the stream no longer works: %+v", f.last)
 		}
@@ -202,7 +203,7 @@ func TestStreamEndsBeforeItRevealsAChangeAfterARevocation(t *testing.T) {
 			f := r.follow(r.member.Login(r.T, name), web)
 			before := f.topics[web].digest
 			_, err := revoke()
-			must(r, err)
+			must.Do(r, err)
 			r.register(instance("default", "web", name))
 			if err := r.failure(f); status.Code(err) != codes.Unavailable || f.topics[web].digest != before {
 				r.Errorf("%s: the stream ends with %v, and has %d instances", name, err, len(f.topics[web].records))

@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/internal/registry/hub"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -104,11 +105,11 @@ func serveSource(b *testing.B, source *memorySource) (addr string) {
 	b.Helper()
 	h := hub.New()
 	c, err := catalog.Open(b.Context(), catalog.Config{Source: source, OnChange: h.Changed})
-	must(b, err)
+	must.Do(b, err)
 	_, err = c.WaitSynced(b.Context())
-	must(b, err)
+	must.Do(b, err)
 	l, err := new(net.ListenConfig).Listen(b.Context(), "tcp", "127.0.0.1:0")
-	must(b, err)
+	must.Do(b, err)
 	server := grpc.NewServer(grpc.ReadBufferSize(0), grpc.InitialWindowSize(64<<10), grpc.InitialConnWindowSize(1<<20))
 	h.Register(server)
 	var running sync.WaitGroup

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/testutil/followtest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -41,7 +42,7 @@ func withMember(t *testing.T, test func(r rig)) {
 func (r rig) put(key string, value []byte) {
 	r.Helper()
 	_, err := r.client.Txn(r.Context(), sdk.Txn{Then: []sdk.Op{sdk.OpPut(key, value)}})
-	must(r, err)
+	must.Do(r, err)
 }
 
 func (r rig) register(instances ...discovery.Instance) {
@@ -52,7 +53,7 @@ func (r rig) register(instances ...discovery.Instance) {
 			txn.Then = append(txn.Then, sdk.OpPut(in.Ref().InstanceKey(), in.Encode()))
 		}
 		_, err := r.client.Txn(r.Context(), txn)
-		must(r, err)
+		must.Do(r, err)
 	}
 }
 
@@ -60,9 +61,9 @@ func (r rig) register(instances ...discovery.Instance) {
 func (r rig) follow(c *sdk.Client, topics ...follow.Topic) *replica {
 	r.Helper()
 	f := newReplica()
-	must(r, f.connect(r.Context(), c.Conn()))
-	must(r, f.subscribe(topics...))
-	must(r, f.sync())
+	must.Do(r, f.connect(r.Context(), c.Conn()))
+	must.Do(r, f.subscribe(topics...))
+	must.Do(r, f.sync())
 	return f
 }
 
@@ -103,18 +104,18 @@ func TestIsolatedChangeIsSentAtOnceAndBurstIsCombined(t *testing.T) {
 		other := r.follow(r.client, service("default", "db"))
 		began := time.Now()
 		r.register(instance("default", "web", "new"))
-		must(r, f.next())
+		must.Do(r, f.next())
 		if u := f.last.Updates; time.Since(began) > 10*time.Millisecond || len(u) != 1 || len(u[0].Records) != 1 {
 			r.Fatalf("after %v: %+v", time.Since(began), u)
 		}
 		for i := range 10 {
 			r.register(instance("default", "web", fmt.Sprint("burst", i)))
 		}
-		must(r, f.next())
+		must.Do(r, f.next())
 		if n := len(f.topics[web].records); n != 61 || time.Since(began) > 100*time.Millisecond {
 			r.Errorf("the frame after a burst leaves %d instances after %v", n, time.Since(began))
 		}
-		must(r, other.sync())
+		must.Do(r, other.sync())
 		if other.modes[follow.Delta] != 0 {
 			r.Error("a follower of another service was sent the changes")
 		}
@@ -132,8 +133,8 @@ func TestReconnectingClientGetsOnlyWhatItLacks(t *testing.T) {
 		f.stream.Close()
 		r.register(instance("default", "web", "new"))
 		clear(f.modes)
-		must(r, f.connect(r.Context(), r.client.Conn()))
-		must(r, f.sync())
+		must.Do(r, f.connect(r.Context(), r.client.Conn()))
+		must.Do(r, f.sync())
 		if f.modes[follow.Complete] != 0 || f.modes[follow.Delta] != 1 || len(f.topics[web].records) != 201 {
 			r.Errorf("after one missed change: updates %v, %d instances", f.modes, len(f.topics[web].records))
 		}
@@ -142,14 +143,14 @@ func TestReconnectingClientGetsOnlyWhatItLacks(t *testing.T) {
 		f.stream.Close()
 		r.register(instance("default", "web", "newer"))
 		for began := time.Now(); time.Since(began) < 3*time.Minute; {
-			must(r, other.next())
+			must.Do(r, other.next())
 		}
 		if n := r.metric("cache_bytes"); n != 0 {
 			r.Errorf("an idle hub caches %d bytes", n)
 		}
 		clear(f.modes)
-		must(r, f.connect(r.Context(), r.client.Conn()))
-		must(r, f.sync())
+		must.Do(r, f.connect(r.Context(), r.client.Conn()))
+		must.Do(r, f.sync())
 		if f.modes[follow.Complete] != 1 || len(f.topics[web].records) != 202 {
 			r.Errorf("after a long absence: updates %v, %d instances", f.modes, len(f.topics[web].records))
 		}
@@ -160,8 +161,8 @@ func TestReconnectingClientGetsOnlyWhatItLacks(t *testing.T) {
 			r.Errorf("when the member stops: %v", err)
 		}
 		clear(f.modes)
-		must(r, f.connect(r.Context(), r.client.Conn()))
-		must(r, f.sync())
+		must.Do(r, f.connect(r.Context(), r.client.Conn()))
+		must.Do(r, f.sync())
 		if f.modes[follow.Unchanged] != 2 || len(f.modes) != 1 {
 			r.Errorf("after a restart: updates %v", f.modes)
 		}
@@ -172,8 +173,8 @@ func TestRepeatedSubscriptionGetsTheCompleteState(t *testing.T) {
 	withMember(t, func(r rig) {
 		r.register(fleet(10, 1)...)
 		f := r.follow(r.client, web)
-		must(r, f.subscribe(web))
-		must(r, f.sync())
+		must.Do(r, f.subscribe(web))
+		must.Do(r, f.sync())
 		if f.modes[follow.Complete] != 2 {
 			r.Errorf("updates %v", f.modes)
 		}
@@ -184,13 +185,13 @@ func TestHeartbeatsAreSpreadAndReportTheRevision(t *testing.T) {
 	withMember(t, func(r rig) {
 		a, b := r.follow(r.client, web), r.follow(r.client, web)
 		r.put("/unrelated", nil)
-		must(r, a.next())
+		must.Do(r, a.next())
 		first := time.Now()
-		must(r, b.next())
+		must.Do(r, b.next())
 		if time.Since(first) == 0 {
 			r.Error("two followers got their heartbeats together")
 		}
-		must(r, a.next())
+		must.Do(r, a.next())
 		f, view := a.last, r.member.View()
 		if gap := time.Since(first); gap.Round(time.Second) != follow.Heartbeat {
 			r.Errorf("%v between heartbeats", gap)
@@ -220,7 +221,7 @@ func TestDrainWaitsUntilFollowersHaveAppliedIt(t *testing.T) {
 			return n
 		}
 		for f.last.Ack == 0 {
-			must(r, f.next())
+			must.Do(r, f.next())
 		}
 		if rec := f.topics[web].records[follow.Key{Kind: follow.Instance, NS: "default", Svc: "web", ID: "a"}]; rec.Serving || rec.Override == nil {
 			r.Errorf("the member asks for an acknowledgement before the drain: %+v", rec)
@@ -228,7 +229,7 @@ func TestDrainWaitsUntilFollowersHaveAppliedIt(t *testing.T) {
 		if len(debts) != 2 || unpaid() != 2 {
 			r.Fatalf("%d of %d debts are unpaid once the drain has been sent, want 2 of 2", unpaid(), len(debts))
 		}
-		must(r, f.stream.Send(follow.Request{Ack: f.last.Ack}))
+		must.Do(r, f.stream.Send(follow.Request{Ack: f.last.Ack}))
 		if unpaid() != 1 {
 			r.Error("the acknowledgement did not count")
 		}
@@ -237,7 +238,7 @@ func TestDrainWaitsUntilFollowersHaveAppliedIt(t *testing.T) {
 			r.Error("an ended stream still owes an acknowledgement")
 		}
 		r.register(instance("default", "web", "b"))
-		must(r, f.sync())
+		must.Do(r, f.sync())
 		if f.last.Ack != 0 {
 			r.Error("an ordinary change asks for an acknowledgement")
 		}
@@ -252,13 +253,13 @@ func TestStalledReaderIsDroppedAndDelaysNobody(t *testing.T) {
 			big.Version = strings.Repeat("v", 500_000+i)
 			r.register(big)
 			began := time.Now()
-			must(r, quick.sync())
+			must.Do(r, quick.sync())
 			if time.Since(began) > 100*time.Millisecond {
 				r.Fatalf("a change took %v", time.Since(began))
 			}
 		}
 		for began := time.Now(); time.Since(began) < 40*time.Second; {
-			must(r, quick.next())
+			must.Do(r, quick.next())
 		}
 		if slow, streams := r.metric("slow_streams_total"), r.metric("streams"); slow != 1 || streams != 1 {
 			r.Errorf("%d streams were dropped and %d remain", slow, streams)
@@ -288,8 +289,8 @@ func TestBadTopicsAreRefusedOneByOne(t *testing.T) {
 		for i := range many {
 			many[i] = service("default", fmt.Sprint("s", i))
 		}
-		must(r, f.subscribe(many...))
-		must(r, f.sync())
+		must.Do(r, f.subscribe(many...))
+		must.Do(r, f.sync())
 		if d := f.topics[many[len(many)-1]].denied; d == nil || !strings.Contains(d.Reason, "at most") || f.topics[many[len(many)-2]].denied != nil {
 			r.Errorf("the first topic beyond the limit: %+v", d)
 		}
@@ -310,8 +311,8 @@ func TestBadRequestEndsTheStream(t *testing.T) {
 			"later version": {[]byte{1 << 3, follow.Version + 1}, codes.Unimplemented},
 		} {
 			s, err := musterpb.NewRegistryClient(r.client.Conn()).Follow(r.Context())
-			must(r, err)
-			must(r, s.SendMsg(wrapperspb.Bytes(c.request)))
+			must.Do(r, err)
+			must.Do(r, s.SendMsg(wrapperspb.Bytes(c.request)))
 			if err := s.RecvMsg(new(wrapperspb.BytesValue)); status.Code(err) != c.want {
 				r.Errorf("%s: %v, want %v", name, err, c.want)
 			}
@@ -328,7 +329,7 @@ func TestFollowerThatIsBehindGetsTheStateInsteadOfItsBacklog(t *testing.T) {
 			r.register(fleet(1, 20_000+i)...)
 			time.Sleep(50 * time.Millisecond)
 		}
-		must(r, slow.sync())
+		must.Do(r, slow.sync())
 		if want := r.follow(r.client, web); slow.topics[web].digest != want.topics[web].digest {
 			r.Error("the follower is not current")
 		}
@@ -354,10 +355,10 @@ func TestBeatsTravelWithHeartbeatsAndOutlastThem(t *testing.T) {
 		}()
 		time.Sleep(7100 * time.Millisecond)
 		f := r.follow(r.client, web)
-		must(r, f.next())
+		must.Do(r, f.next())
 		for i := range 5 {
 			before := beats.Load()
-			must(r, f.next())
+			must.Do(r, f.next())
 			synctest.Wait()
 			if time.Since(*last.Load()) != 0 || i > 0 && beats.Load() != before+1 {
 				r.Errorf("heartbeat %d follows %d beats, the last %v ago", i, beats.Load()-before, time.Since(*last.Load()))

@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/followtest"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -72,11 +73,11 @@ const modelLease = 7
 func (w *world) play(h *modeltest.History) error {
 	ctx := w.Context()
 	_, err := pb.NewLeaseClient(w.client.Conn()).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: modelLease, TTL: 86400})
-	must(w, err)
+	must.Do(w, err)
 	w.put(linkstate.NameKey, []byte("us"))
 	w.put(linkstate.CursorKey("eu"), linkstate.Cursor{Heard: time.Now()}.Encode())
 	for _, f := range w.followers {
-		must(w, errors.Join(f.connect(ctx, w.client.Conn()), f.subscribe(modelTopics()...), f.sync()))
+		must.Do(w, errors.Join(f.connect(ctx, w.client.Conn()), f.subscribe(modelTopics()...), f.sync()))
 	}
 	for s, ok := h.Next(); ok; s, ok = h.Next() {
 		f, topic := w.followers[s[1]%2], pick(modelTopics(), s[2])
@@ -161,7 +162,7 @@ func (w *world) write(h *modeltest.History, kind byte, s modeltest.Step) {
 	}
 	h.Logf("%s = %.200s", key, value)
 	_, err := w.client.Txn(w.Context(), sdk.Txn{Then: []sdk.Op{op}})
-	must(w, err)
+	must.Do(w, err)
 }
 
 // restart replaces the hub by one that has listed the registry. Its digests must be the same.
@@ -192,7 +193,7 @@ func (w *world) compare(ctx context.Context) error {
 		}
 	}
 	c, err := catalog.Open(ctx, catalog.Config{Client: w.client})
-	must(w, err)
+	must.Do(w, err)
 	defer c.Close()
 	c.FollowLinks()
 	for c.Snapshot() == nil || !c.Snapshot().LinksKnown() {

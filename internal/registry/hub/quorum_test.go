@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/internal/registry/hub"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -76,10 +77,10 @@ func withFaults(t *testing.T, tab *budget.Tab, test func(r *faultyRig)) {
 		m := membertest.Open(t, h.Register)
 		r := &faultyRig{rig: rig{T: t, client: m.Client(t)}, hub: h}
 		c, err := catalog.Open(t.Context(), catalog.Config{Source: laggingSource{r}, OnChange: h.Changed})
-		must(t, err)
+		must.Do(t, err)
 		defer c.Close()
 		_, err = c.WaitSynced(t.Context())
-		must(t, err)
+		must.Do(t, err)
 		ctx, stop := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		defer running.Wait()
@@ -129,14 +130,14 @@ func TestMemberWithoutQuorumConfirmsNothing(t *testing.T) {
 	withFaults(t, nil, func(r *faultyRig) {
 		f := r.follow(r.client, web)
 		r.noQuorum.Store(true)
-		must(r, f.subscribe(baseTopic))
+		must.Do(r, f.subscribe(baseTopic))
 		began := time.Now()
 		if err := f.next(); !errors.Is(err, follow.ErrSilent) || time.Since(began) != clientinfo.MaxWait {
 			r.Fatalf("after %v: %v, %+v", time.Since(began), err, f.last)
 		}
-		must(r, f.connect(r.Context(), r.client.Conn()))
+		must.Do(r, f.connect(r.Context(), r.client.Conn()))
 		r.noQuorum.Store(false)
-		must(r, f.sync())
+		must.Do(r, f.sync())
 		if !f.last.Current || f.last.Age > time.Second {
 			r.Errorf("with a quorum again: %+v", f.last)
 		}
@@ -146,10 +147,10 @@ func TestMemberWithoutQuorumConfirmsNothing(t *testing.T) {
 func TestCatalogWaitsForASlowMemberAndReportsItsAge(t *testing.T) {
 	withFaults(t, nil, func(r *faultyRig) {
 		c, err := catalog.Open(r.Context(), catalog.Config{Client: r.client, Follow: catalog.FollowUsed})
-		must(r, err)
+		must.Do(r, err)
 		defer c.Close()
 		_, err = c.WaitSynced(r.Context())
-		must(r, err)
+		must.Do(r, err)
 		for range 2 { // the second outage begins as the first did
 			time.Sleep(time.Minute)
 			r.noQuorum.Store(true)
@@ -176,9 +177,9 @@ func TestLaggingMemberAnswersOnlyAfterCatchingUp(t *testing.T) {
 		r.lag.Store(int64(3 * time.Second))
 		r.register(instance("default", "web", "a"))
 		f := newReplica()
-		must(r, errors.Join(f.connect(r.Context(), r.client.Conn()), f.subscribe(web)))
+		must.Do(r, errors.Join(f.connect(r.Context(), r.client.Conn()), f.subscribe(web)))
 		for len(f.pending) > 0 {
-			must(r, f.next())
+			must.Do(r, f.next())
 		}
 		if len(f.topics[web].records) != 1 {
 			r.Error("a new subscriber was sent the state from before a write")
@@ -193,13 +194,13 @@ func TestLargeAnswerWaitsForMemoryWithoutTimingOut(t *testing.T) {
 		r.shortage.Store(int64(shortage))
 		began := time.Now()
 		f := newReplica()
-		must(r, errors.Join(f.connect(r.Context(), r.client.Conn()), f.subscribe(web)))
+		must.Do(r, errors.Join(f.connect(r.Context(), r.client.Conn()), f.subscribe(web)))
 		r.follow(r.client, baseTopic)
 		if time.Since(began) > time.Second {
 			r.Errorf("a small answer took %v", time.Since(began))
 		}
 		for len(f.pending) > 0 {
-			must(r, f.next())
+			must.Do(r, f.next())
 		}
 		if len(f.topics[web].records) != 100 || f.last.Age < shortage {
 			r.Errorf("%d instances, in a frame that is said to be %v old", len(f.topics[web].records), f.last.Age)
@@ -210,9 +211,9 @@ func TestLargeAnswerWaitsForMemoryWithoutTimingOut(t *testing.T) {
 func TestSyncIsAnsweredAfterEarlierSubscriptions(t *testing.T) {
 	withFaults(t, nil, func(r *faultyRig) {
 		f := r.follow(r.client)
-		must(r, f.stream.Send(follow.Request{Subscribe: []follow.Subscription{{Topic: web}}, Sync: 9}))
+		must.Do(r, f.stream.Send(follow.Request{Subscribe: []follow.Subscription{{Topic: web}}, Sync: 9}))
 		for f.last.Synced != 9 {
-			must(r, f.next())
+			must.Do(r, f.next())
 		}
 		if f.modes[follow.Complete] != 1 {
 			r.Error("Sync has overtaken a subscription")
@@ -225,14 +226,14 @@ func TestDrainWaitsForAClientThatIsReconnecting(t *testing.T) {
 		r.register(instance("default", "web", "a"))
 		f := r.follow(r.client, web)
 		r.noQuorum.Store(true)
-		must(r, f.connect(r.Context(), r.client.Conn()))
+		must.Do(r, f.connect(r.Context(), r.client.Conn()))
 		synctest.Wait()
 		debts := r.hub.Owed(catalog.ServiceName{NS: "default", Name: "web"})
 		if len(debts) != 1 || debts[0].Paid() {
 			r.Fatalf("debts: %v", debts)
 		}
 		for r.noQuorum.Store(false); f.last.Ack == 0; {
-			must(r, f.next())
+			must.Do(r, f.next())
 		}
 		if len(f.pending) > 0 {
 			r.Error("the member asks for an acknowledgement before it has answered")
@@ -246,11 +247,11 @@ func TestCrowdSharesReadsAndOneEncoding(t *testing.T) {
 		crowd := make([]*replica, 300)
 		for i := range crowd {
 			crowd[i] = newReplica()
-			must(r, errors.Join(crowd[i].connect(r.Context(), r.client.Conn()), crowd[i].subscribe(web)))
+			must.Do(r, errors.Join(crowd[i].connect(r.Context(), r.client.Conn()), crowd[i].subscribe(web)))
 		}
 		for _, f := range crowd {
 			for len(f.pending) > 0 {
-				must(r, f.next())
+				must.Do(r, f.next())
 			}
 		}
 		if reads, built := r.reads.Load(), metric(r, r.hub, "states_built_total"); reads > 3 || built != 1 {
@@ -260,7 +261,7 @@ func TestCrowdSharesReadsAndOneEncoding(t *testing.T) {
 		r.register(instance("default", "web", "new"))
 		for _, f := range crowd {
 			for len(f.topics[web].records) != 21 {
-				must(r, f.next())
+				must.Do(r, f.next())
 			}
 		}
 		if took := time.Since(began); took > 20*time.Millisecond {
@@ -275,11 +276,11 @@ func TestSubscriptionsAreChargedToTheCaller(t *testing.T) {
 		f := r.follow(r.client)
 		for i := range 50 { // an ended subscription gives its memory back
 			topic := service("default", fmt.Sprint("s", i))
-			must(r, errors.Join(f.subscribe(topic), f.subscribe(topic), f.unsubscribe(topic)))
+			must.Do(r, errors.Join(f.subscribe(topic), f.subscribe(topic), f.unsubscribe(topic)))
 		}
-		must(r, f.sync())
+		must.Do(r, f.sync())
 		for i := range 50 {
-			must(r, f.subscribe(service("default", fmt.Sprint("s", i))))
+			must.Do(r, f.subscribe(service("default", fmt.Sprint("s", i))))
 		}
 		if err := r.failure(f); status.Code(err) != codes.ResourceExhausted {
 			r.Error(err)

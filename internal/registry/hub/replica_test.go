@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/internal/registry/hub"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // A state is a client's copy of one topic.
@@ -145,20 +146,13 @@ func instance(ns, svc, id string) discovery.Instance {
 	return discovery.Instance{NS: ns, Svc: svc, ID: id, Node: "h1", Endpoints: []discovery.Endpoint{{Addr: "192.0.2.1", Port: 80}}}
 }
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // metric returns the sum of the samples of one of the hub's metrics.
 func metric(t testing.TB, h *hub.Hub, name string) (sum int) {
 	t.Helper()
 	r := prometheus.NewPedanticRegistry()
-	must(t, r.Register(h))
+	must.Do(t, r.Register(h))
 	families, err := r.Gather()
-	must(t, err)
+	must.Do(t, err)
 	for _, f := range families {
 		if f.GetName() == "muster_follow_"+name {
 			for _, m := range f.GetMetric() {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -68,7 +69,7 @@ func TestAnonymousCallerDoesNotGetAgentIdentity(t *testing.T) {
 	server, err := program.Start(program.NewOutput(), dir, nil, muster, "server", "--dns-listen=", "--listen-client-urls="+endpoint,
 		"--listen-peer-urls=http://"+cluster.FreeAddr(t), "--cert-file=pki/m/server.crt", "--key-file=pki/m/server.key",
 		"--trusted-ca-file=pki/m/ca.crt", "--client-cert-auth")
-	must(t, err)
+	must.Do(t, err)
 	defer server.Kill()
 	h := newHost(t, []string{endpoint}, "h", fmt.Sprintf("cacert: %s/ca.crt\ncert: %[1]s/client.crt\nkey: %[1]s/client.key", dir+"/pki/root"),
 		service("web", "10.0.0.1"))

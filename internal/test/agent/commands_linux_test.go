@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -54,13 +55,13 @@ func TestARefusedReloadChangesNothing(t *testing.T) {
 		"services: []\ndns-tll: 9s":   "unknown setting",
 		"services: [{name: web, x:}]": "services[0]",
 	} {
-		must(t, os.WriteFile(h.file(), []byte(h.base+text), 0o600))
+		must.Do(t, os.WriteFile(h.file(), []byte(h.base+text), 0o600))
 		contains(t, h.agent("reload"), want, "exit status 1")
 		contains(t, h.agent("status"), want)
 	}
 	h.awaitAddresses("web", "10.0.0.1")
 	h.configure("{name: job, addr: 10.0.0.1, ports: {http: 80}, checks: [{ttl: 1h}]}")
-	must(t, h.cmd.Process.Signal(syscall.SIGHUP))
+	must.Do(t, h.cmd.Process.Signal(syscall.SIGHUP))
 	h.awaitAddresses("web", "")
 	contains(t, h.agent("checks"), "default/job/h-job/ttl  CRITICAL")
 }
@@ -70,9 +71,9 @@ func TestSinglePartCommandsListenOnlyForTheirPartAndWriteNoFiles(t *testing.T) {
 	dir := t.TempDir()
 	p, err := program.Start(program.NewOutput(), dir, []string{"HOME=" + dir, "MUSTER_DATA_DIR=" + dir, "MUSTER_HTTP_LISTEN=127.0.0.1:0"}, muster,
 		"dns", "--endpoints=unix://absent", "--listen=127.0.0.1:0", "--metrics-listen=127.0.0.1:0")
-	must(t, err)
+	must.Do(t, err)
 	defer p.Kill()
-	must(t, p.AwaitLine(t.Context(), "agent is ready"))
+	must.Do(t, p.AwaitLine(t.Context(), "agent is ready"))
 	found := regexp.MustCompile(`for=\S+ address=(\S+)`).FindAllStringSubmatch(p.Log(), -1)
 	if files, _ := os.ReadDir(dir); len(found) != 2 || len(files) > 0 {
 		t.Fatalf("listeners %v, files %v", found, files)

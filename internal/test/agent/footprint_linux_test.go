@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/load/process"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 var footprint = flag.Duration("footprint", 0, "measure the agent's memory and processor time for this long")
@@ -23,14 +24,14 @@ var footprint = flag.Duration("footprint", 0, "measure the agent's memory and pr
 func useSmallPages(t *testing.T) {
 	built := muster
 	data, err := os.ReadFile(built)
-	must(t, err)
+	must.Do(t, err)
 	f, err := os.OpenFile(filepath.Join(t.TempDir(), "muster"), os.O_WRONLY|os.O_CREATE, 0o700)
-	must(t, err)
+	must.Do(t, err)
 	for page := range slices.Chunk(data, os.Getpagesize()) {
 		_, err = f.Write(page)
-		must(t, err)
+		must.Do(t, err)
 	}
-	must(t, f.Close())
+	must.Do(t, f.Close())
 	muster = f.Name()
 	t.Cleanup(func() { muster = built })
 }
@@ -61,16 +62,16 @@ func TestFootprint(t *testing.T) {
 
 	pid, began := h.cmd.Process.Pid, time.Now()
 	before, err := process.CPU(pid)
-	must(t, err)
+	must.Do(t, err)
 	for i := 0; time.Since(began) < *footprint; i++ {
 		name := fmt.Sprint("other", i%100)
 		equal(t, "addresses", fmt.Sprint(len(strings.Fields(resolve(h.dns, name).text+" "+lookup(h.http, name).text))), "20")
 		<-time.After(time.Second)
 	}
 	after, err := process.CPU(pid)
-	must(t, err)
+	must.Do(t, err)
 	memory, err := process.MemoryOf(pid)
-	must(t, err)
+	must.Do(t, err)
 	share := 100 * float64(after-before) / float64(time.Since(began))
 	t.Logf("resident %.1f MiB (peak %.1f MiB), %.2f %% of a core", float64(memory.Resident)/(1<<20), float64(memory.Peak)/(1<<20), share)
 	if memory.Resident > 40<<20 || share > 0.5 {

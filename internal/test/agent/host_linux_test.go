@@ -19,6 +19,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/discovery/httpapi"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -43,7 +44,7 @@ func newHost(t *testing.T, endpoints []string, name, settings string, services .
 		strings.Join(endpoints, ","), h.dir, name, settings)
 	var err error
 	h.notify, err = net.ListenUnixgram("unixgram", &net.UnixAddr{Name: fmt.Sprintf("@muster-test-%d-%p", os.Getpid(), h)})
-	must(t, err)
+	must.Do(t, err)
 	t.Cleanup(func() {
 		h.powerOff()
 		h.notify.Close()
@@ -63,7 +64,7 @@ func service(name, addr string) string {
 func (h *host) file() string { return filepath.Join(h.dir, "agent.yaml") }
 
 func (h *host) configure(services ...string) {
-	must(h.t, os.WriteFile(h.file(), []byte(h.base+"services: ["+strings.Join(services, ", ")+"]\n"), 0o600))
+	must.Do(h.t, os.WriteFile(h.file(), []byte(h.base+"services: ["+strings.Join(services, ", ")+"]\n"), 0o600))
 }
 
 func (h *host) start() {
@@ -78,7 +79,7 @@ func (h *host) start() {
 		fmt.Sprint("LISTEN_FDS=", len(names)), "LISTEN_FDNAMES=" + strings.Join(names, ":"),
 	}
 	h.cmd.Stderr, h.cmd.SysProcAttr = h.log, program.WithParent()
-	must(h.t, h.cmd.Start())
+	must.Do(h.t, h.cmd.Start())
 	h.awaitReady()
 	eventually(h.t, "the log", "true", func() string { return fmt.Sprint(strings.Contains(h.log.String(), "agent is ready")) })
 	h.dns, h.http = h.address("dns-listen"), h.address("http-listen")
@@ -89,11 +90,11 @@ func (h *host) address(flag string) string {
 }
 
 func (h *host) awaitReady() {
-	must(h.t, h.notify.SetReadDeadline(time.Now().Add(waitTimeout)))
+	must.Do(h.t, h.notify.SetReadDeadline(time.Now().Add(waitTimeout)))
 	text, rights := make([]byte, 256), make([]byte, 256)
 	for {
 		n, size, _, _, err := h.notify.ReadMsgUnix(text, rights)
-		must(h.t, err)
+		must.Do(h.t, err)
 		switch state, name, _ := strings.Cut(string(text[:n]), "\nFDNAME="); state {
 		case "READY=1":
 			return
@@ -102,9 +103,9 @@ func (h *host) awaitReady() {
 			delete(h.kept, name)
 		case "FDSTORE=1":
 			messages, err := syscall.ParseSocketControlMessage(rights[:size])
-			must(h.t, err)
+			must.Do(h.t, err)
 			fds, err := syscall.ParseUnixRights(&messages[0])
-			must(h.t, err)
+			must.Do(h.t, err)
 			h.kept[name] = os.NewFile(uintptr(fds[0]), name)
 		}
 	}
@@ -112,8 +113,8 @@ func (h *host) awaitReady() {
 
 func (h *host) stop() {
 	h.t.Helper()
-	must(h.t, h.cmd.Process.Signal(syscall.SIGTERM))
-	must(h.t, h.cmd.Wait())
+	must.Do(h.t, h.cmd.Process.Signal(syscall.SIGTERM))
+	must.Do(h.t, h.cmd.Wait())
 }
 
 func (h *host) restart() { h.stop(); h.start() }

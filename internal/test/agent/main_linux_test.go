@@ -15,6 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -31,13 +32,6 @@ func TestMain(m *testing.M) {
 func startCluster(t *testing.T, members int, flags ...string) *mustertest.Cluster {
 	t.Parallel()
 	return mustertest.Start(t, members, append([]string{"--bcrypt-cost=4"}, flags...)...)
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 func contains(t *testing.T, got string, want ...string) {
@@ -58,7 +52,7 @@ func equal(t *testing.T, what, got, want string) {
 
 func eventually(t *testing.T, what, want string, get func() string) {
 	t.Helper()
-	must(t, cluster.Poll(context.Background(), waitTimeout, 50*time.Millisecond, func() error {
+	must.Do(t, cluster.Poll(context.Background(), waitTimeout, 50*time.Millisecond, func() error {
 		if got := get(); got != want {
 			return fmt.Errorf("%s: got %q, want %q", what, got, want)
 		}
@@ -102,7 +96,7 @@ func enableAuth(t *testing.T, c *mustertest.Cluster) string {
 	ctl(t, c, addUser("reader", "read", "/muster/")...)
 	ctl(t, c, "user add root:secret", "auth enable")
 	file := filepath.Join(t.TempDir(), "password")
-	must(t, os.WriteFile(file, []byte("secret\n"), 0o600))
+	must.Do(t, os.WriteFile(file, []byte("secret\n"), 0o600))
 	return fmt.Sprintf("user: agent\npassword-file: %s\ndefault-user: reader\ndefault-password-file: %[1]s\n", file)
 }
 
@@ -110,7 +104,7 @@ func enableAuth(t *testing.T, c *mustertest.Cluster) string {
 // than a bookmark, or "end" if the stream has ended.
 func follow(t *testing.T, server, name string) (next func() string) {
 	r, err := request("GET", server, "/v1/services/"+name, "", "Accept", "text/event-stream")
-	must(t, err)
+	must.Do(t, err)
 	t.Cleanup(func() { r.Body.Close() })
 	lines := bufio.NewScanner(r.Body)
 	return func() string {
@@ -119,7 +113,7 @@ func follow(t *testing.T, server, name string) (next func() string) {
 				return kind + " " + lines.Text()
 			}
 		}
-		must(t, lines.Err())
+		must.Do(t, lines.Err())
 		return "end"
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/internal/base/parse"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -38,7 +39,7 @@ func TestHostsAnswerThroughAnOutageAndAgreeAfterIt(t *testing.T) {
 		h.restart() // flushes the agent's state to disk
 		h.awaitAddresses("web", web)
 		info, err := os.Stat(filepath.Join(h.dir, "data", "registry.copy"))
-		must(t, err)
+		must.Do(t, err)
 		equal(t, "mode of the copy", info.Mode().String(), "-rw-------")
 	}
 	for i := range 3 {
@@ -86,11 +87,11 @@ func TestHostsAnswerThroughAnOutageAndAgreeAfterIt(t *testing.T) {
 // readConfig logs in at the agent's etcd endpoint and makes a serializable read of config/a.
 func (h *host) readConfig() string {
 	client, err := sdk.Open(h.t.Context(), sdk.Config{Endpoints: []string{h.address("etcd-listen")}, Username: "reader", Password: "secret", Timeout: waitTimeout})
-	must(h.t, err)
+	must.Do(h.t, err)
 	defer client.Close()
 	var header metadata.MD
 	r, err := pb.NewKVClient(client.Conn()).Range(h.t.Context(), &pb.RangeRequest{Key: []byte("config/a"), Serializable: true}, grpc.Header(&header))
-	must(h.t, err)
+	must.Do(h.t, err)
 	if len(header.Get("muster-age")) > 0 {
 		return string(r.Kvs[0].Value) + ", aged"
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 var cycles = flag.Int("cycles", 1, "how often a registration is lost in each way")
@@ -50,7 +51,7 @@ func TestOnlyADeregistrationEmptiesAService(t *testing.T) {
 	contains(t, next(), "snapshot", "h-web")
 	damaged.awaitStored("registry.copy", "h-web")
 	damaged.stop()
-	must(t, os.Truncate(filepath.Join(damaged.dir, "data", "registry.copy"), 100))
+	must.Do(t, os.Truncate(filepath.Join(damaged.dir, "data", "registry.copy"), 100))
 
 	c.Kill(0)
 	c.Restart(0)
@@ -92,7 +93,7 @@ func TestAStreamIgnoresOtherServicesAndOutlivesCompaction(t *testing.T) {
 	h.stop()
 	equal(t, "register", register(member(c), "quiet", "10.0.0.3"), "200")
 	r, err := c.Client().Put(t.Context(), "later", nil)
-	must(t, err)
+	must.Do(t, err)
 	ctl(t, c, fmt.Sprint("compaction ", r.Header.Revision))
 	h.start()
 	h.awaitAddresses("quiet", "10.0.0.1 10.0.0.2 10.0.0.3")

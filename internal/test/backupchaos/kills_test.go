@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster/internal/files/vfs"
 	"github.com/musterhq/muster/internal/keyspace/backupstatus"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -47,13 +48,13 @@ func TestEveryRevisionIsRestoredExactly(t *testing.T) {
 	t.Logf("faults in %v: %v", time.Since(began).Round(time.Second), faults)
 	s.kill(slices.Concat(s.runners, s.members)...)
 
-	v := must(s.open(&cachedStore{Store: s.store}))
-	c := must(v.Catalog(t.Context()))
+	v := must.Get(s.open(&cachedStore{Store: s.store}))
+	c := must.Get(v.Catalog(t.Context()))
 	if len(c.Timelines) != 1 || len(c.Gaps()) > 0 || len(c.Missing()) > 0 || len(c.Unknown) > 0 {
 		t.Fatalf("the archive is not one unbroken timeline:\n%s", s.backup("status"))
 	}
 	if failed, ok := c.LastVerification(false); ok {
-		t.Errorf("a runner recorded the failure %s: %v", failed.Name(), must(v.Verifications(t.Context())))
+		t.Errorf("a runner recorded the failure %s: %v", failed.Name(), must.Get(v.Verifications(t.Context())))
 	}
 	s.backup("verify")
 
@@ -220,7 +221,7 @@ func checkRestores(t *testing.T, v *vault.Vault, m *model, revisions []int64) {
 }
 
 func compare(t *testing.T, view *machine.View, m *model, rev int64) {
-	if d := diff(must(stateOf(view)), m.at(rev)); d != "" {
+	if d := diff(must.Get(stateOf(view)), m.at(rev)); d != "" {
 		t.Errorf("revision %d differs from the model:\n%s", rev, d)
 	}
 }
@@ -228,7 +229,7 @@ func compare(t *testing.T, view *machine.View, m *model, rev int64) {
 func (s *site) restoreWithCommand(rev int64) *machine.View {
 	path := filepath.Join(s.dir, fmt.Sprint(rev, ".db"))
 	s.backup("restore", "--at", fmt.Sprint(rev), "--snapshot", path)
-	f := must(snapshot.Open(vfs.OS(), path, false))
+	f := must.Get(snapshot.Open(vfs.OS(), path, false))
 	defer f.Close()
-	return must(machine.Restore(machine.Config{}, f.Reader)).Publish()
+	return must.Get(machine.Restore(machine.Config{}, f.Reader)).Publish()
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -242,13 +243,15 @@ func describeRole(permissions ...*authpb.Permission) string {
 
 func (l *load) recordAccounts() {
 	ctx, auth := l.t.Context(), pb.NewAuthClient(l.client.Conn())
-	for _, name := range must(auth.UserList(ctx, &pb.AuthUserListRequest{})).Users {
-		l.model.record("user "+name, fmt.Sprint("roles ", must(auth.UserGet(ctx, &pb.AuthUserGetRequest{Name: name})).Roles), 0, 0)
+	for _, name := range must.Get(auth.UserList(ctx, &pb.AuthUserListRequest{})).Users {
+		l.model.record("user "+name, fmt.Sprint(
+			"roles ", must.Get(auth.UserGet(ctx, &pb.AuthUserGetRequest{Name: name})).Roles,
+		), 0, 0)
 	}
-	for _, name := range must(auth.RoleList(ctx, &pb.AuthRoleListRequest{})).Roles {
+	for _, name := range must.Get(auth.RoleList(ctx, &pb.AuthRoleListRequest{})).Roles {
 		var permissions []*authpb.Permission
 		if name != "root" { // its permissions are implied, not stored
-			permissions = must(auth.RoleGet(ctx, &pb.AuthRoleGetRequest{Role: name})).Perm
+			permissions = must.Get(auth.RoleGet(ctx, &pb.AuthRoleGetRequest{Role: name})).Perm
 		}
 		l.model.record("role "+name, describeRole(permissions...), 0, 0)
 	}

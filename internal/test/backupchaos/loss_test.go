@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -41,7 +42,7 @@ func TestLosingAllMembersLosesSeconds(t *testing.T) {
 			}
 			return err
 		})
-		archived := must(s.restorable()).Revision
+		archived := must.Get(s.restorable()).Revision
 		if i := slices.IndexFunc(writes, func(w write) bool { return w.revision > archived }); i >= 0 {
 			worst = max(worst, time.Since(writes[i].at))
 		}

@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/internal/files/agefile"
 	"github.com/musterhq/muster/internal/files/blob"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/internal/testutil/s3test"
 	"github.com/musterhq/muster/sdk"
@@ -34,13 +35,6 @@ const (
 
 	password = "secret"
 )
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
 
 // A site is three members with authentication, their runners, and an encrypted archive in S3.
 type site struct {
@@ -57,9 +51,9 @@ type site struct {
 
 func startSite(t *testing.T) *site {
 	s := &site{t: t, dir: t.TempDir(), s3: s3test.Start(t)}
-	key := must(age.GenerateX25519Identity())
+	key := must.Get(age.GenerateX25519Identity())
 	s.location, s.identity, s.recipient = s.s3.Bucket(t)+"/archive", s.file("key", key.String()), key.Recipient().String()
-	s.store = must(blob.Open(s.location, s.s3.Options()))
+	s.store = must.Get(blob.Open(s.location, s.s3.Options()))
 
 	c := cluster.New(t, muster, cluster.Loopback, 3, "--bcrypt-cost=4", "--initial-root-password-file="+s.file("password", password))
 	for _, m := range c.Members {
@@ -88,7 +82,7 @@ func (s *site) file(name, content string) string {
 }
 
 func (s *site) connect(endpoints ...string) *sdk.Client {
-	c := must(sdk.Open(s.t.Context(), sdk.Config{Endpoints: endpoints, Username: "root", Password: password}))
+	c := must.Get(sdk.Open(s.t.Context(), sdk.Config{Endpoints: endpoints, Username: "root", Password: password}))
 	s.t.Cleanup(func() { _ = c.Close() })
 	return c
 }
@@ -131,7 +125,7 @@ func (s *site) startRunner(flags ...string) {
 func (s *site) backup(command string, args ...string) string {
 	s.t.Helper()
 	args = slices.Concat([]string{"backup", command, "--from", s.location, "--identity", s.identity}, s.s3.Args(), args)
-	p := must(program.Start(program.NewOutput(), s.dir, s.s3.Env(), muster, args...))
+	p := must.Get(program.Start(program.NewOutput(), s.dir, s.s3.Env(), muster, args...))
 	defer p.Kill()
 	if !p.ExitsWithin(patience) || !p.Cmd.ProcessState.Success() {
 		s.t.Fatalf("muster %s failed:\n%s", strings.Join(args, " "), p.Log())

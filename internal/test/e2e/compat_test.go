@@ -10,6 +10,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
+
+	shared "github.com/musterhq/muster/internal/testutil/must"
 )
 
 // A compatTest checks one feature with etcd's official client. It has exclusive use of the key
@@ -82,14 +84,12 @@ func TestCompatLoginWithoutUsers(t *testing.T) {
 	put(t, cl, "k", "v")
 }
 
-// must returns a function that fails the test if err is not nil and otherwise returns v.
+// must returns a function that fails the test if err is not nil and otherwise returns v. The
+// tests of released versions call must.Have in this form, which hides the package's name here.
 func must[T any](t *testing.T) func(v T, err error) T {
 	return func(v T, err error) T {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return v
+		return shared.Have(v, err)(t)
 	}
 }
 

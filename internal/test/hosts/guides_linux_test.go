@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/miekg/dns"
+
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // block returns a code block of a page, counting from 1 below a heading. The arguments that follow
@@ -16,7 +18,7 @@ import (
 func (m *machine) block(page, heading string, n int, replace ...string) string {
 	m.t.Helper()
 	text, err := os.ReadFile("../../../" + page)
-	must(m.t, err)
+	must.Do(m.t, err)
 	_, section, _ := strings.Cut(string(text), "# "+heading+"\n")
 	blocks := regexp.MustCompile("(?ms)^```[a-z ]*\n(.*?)^```$").FindAllStringSubmatch(section, n)
 	if len(blocks) < n {
@@ -100,9 +102,9 @@ const siteDNS, siteName = "10.0.0.254", "www.example.test"
 
 func serveSiteDNS(t *testing.T) {
 	t.Helper()
-	must(t, exec.Command("ip", "address", "add", siteDNS+"/16", "dev", "br0").Run())
+	must.Do(t, exec.Command("ip", "address", "add", siteDNS+"/16", "dev", "br0").Run())
 	conn, err := net.ListenPacket("udp", siteDNS+":53")
-	must(t, err)
+	must.Do(t, err)
 	t.Cleanup(func() { conn.Close() })
 	server := dns.Server{PacketConn: conn, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
 		reply := new(dns.Msg).SetReply(q)

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -54,7 +55,7 @@ func withMachine(t *testing.T, test func(*machine)) {
 		return
 	}
 	// systemd-nspawn needs more room in /run than the sandbox gives it.
-	must(t, syscall.Mount("", "/run", "", syscall.MS_REMOUNT, "size=64m"))
+	must.Do(t, syscall.Mount("", "/run", "", syscall.MS_REMOUNT, "size=64m"))
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		m := &machine{Production: p, t: t, dir: t.TempDir()}
 		serveSiteDNS(t)
@@ -70,13 +71,6 @@ func withMachine(t *testing.T, test func(*machine)) {
 		m.boot()
 		test(m)
 	})
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // shell runs shell code outside the host, in the machine's directory.
@@ -144,7 +138,7 @@ func (m *machine) boot() {
 	env := []string{"SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1", "SYSTEMD_NSPAWN_API_VFS_WRITABLE=network", "SYSTEMD_NSPAWN_LOCK=0"}
 	var err error
 	m.nspawn, err = program.Start(program.NewOutput(), m.dir, env, "sh", append([]string{"-ec", script, "-"}, m.cgroups...)...)
-	must(m.t, err)
+	must.Do(m.t, err)
 	m.await("the boot has finished", func() error {
 		if m.nspawn.Ended() {
 			m.t.Fatalf("the host did not boot:\n%s", m.nspawn.Log())
@@ -178,7 +172,7 @@ func (m *machine) stop(signal syscall.Signal) {
 		return
 	}
 	if pid, err := strconv.Atoi(m.init()); err == nil {
-		must(m.t, syscall.Kill(pid, signal))
+		must.Do(m.t, syscall.Kill(pid, signal))
 	}
 	if !m.nspawn.ExitsWithin(patience) {
 		m.t.Fatalf("the host did not stop:\n%s", program.Tail(m.nspawn.Log()))
@@ -225,7 +219,7 @@ func (m *machine) try(code string) (string, error) {
 func (m *machine) run(code string) string {
 	m.t.Helper()
 	out, err := m.try(code)
-	must(m.t, err)
+	must.Do(m.t, err)
 	return out
 }
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
@@ -131,9 +132,9 @@ const oldPackage = `groupadd --system muster
 func TestAnUnattendedUpgradeKeepsTheSettingsAndTheUnitsRunning(t *testing.T) {
 	withMachine(t, func(m *machine) {
 		release, err := os.ReadFile("../../../.ci/last-release")
-		must(t, err)
+		must.Do(t, err)
 		repository, err := exec.Command("git", "rev-parse", "--show-toplevel").Output()
-		must(t, err)
+		must.Do(t, err)
 		m.shutDown()
 		m.shell("mkdir root/root/old; cp '" + *previous + "' root/root/old/muster; git -C '" + strings.TrimSpace(string(repository)) + "' archive " +
 			strings.TrimSpace(string(release)) + " deploy | tar -x -C root/root/old")

@@ -20,17 +20,11 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
 // NewKey returns a key of the type that identities use.
-func NewKey() *ecdsa.PrivateKey { return must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)) }
+func NewKey() *ecdsa.PrivateKey { return must.Get(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)) }
 
 // A CA is a client CA.
 type CA struct {
@@ -62,7 +56,9 @@ func (ca *CA) Sign(template x509.Certificate, key crypto.PublicKey) *x509.Certif
 	if template.NotAfter.IsZero() {
 		template.NotBefore, template.NotAfter = time.Now().Add(-100*time.Hour), time.Now().Add(time.Hour)
 	}
-	return must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, &template, ca.Cert, key, ca.Key))))
+	return must.Get(x509.ParseCertificate(
+		must.Get(x509.CreateCertificate(rand.Reader, &template, ca.Cert, key, ca.Key)),
+	))
 }
 
 // Leaf returns a certificate with a new key, followed by the lineage.
@@ -120,7 +116,7 @@ func Start(t testing.TB, ca *CA) *Member {
 
 // Listen passes each connection to serve until the test ends, and returns the address.
 func Listen(t testing.TB, serve func(net.Conn)) string {
-	l := must(net.Listen("tcp", "127.0.0.1:0"))
+	l := must.Get(net.Listen("tcp", "127.0.0.1:0"))
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {

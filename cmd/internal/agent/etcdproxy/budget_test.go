@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // testBudget is small enough that a few stalled clients fill it.
@@ -67,7 +68,7 @@ func TestEffectsOfTransactions(t *testing.T) {
 		{[]*pb.RequestOp{deletion}, effects{true, true}},
 		{[]*pb.RequestOp{rangeOp("a"), nested(putOp("a", false))}, effects{true, true}},
 	} {
-		request := raw(must(proto.Marshal(&pb.TxnRequest{Success: c.ops})))
+		request := raw(must.Get(proto.Marshal(&pb.TxnRequest{Success: c.ops})))
 		if got := effectsOf(pb.KV_Txn_FullMethodName, &request); got != c.want {
 			t.Errorf("%v: got %+v, want %+v", c.ops, got, c.want)
 		}
@@ -93,7 +94,7 @@ func TestConcurrentLargeRepliesArriveWholeAndWritesRunOnce(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if got := must(r.direct.Range(r.ctx, &pb.RangeRequest{Key: []byte("count")})).Kvs[0].Version; got != clients {
+	if got := must.Get(r.direct.Range(r.ctx, &pb.RangeRequest{Key: []byte("count")})).Kvs[0].Version; got != clients {
 		t.Errorf("%d transactions wrote %d times", clients, got)
 	}
 	r.awaitEmptyBudget()
@@ -107,7 +108,7 @@ func TestStalledReadersDoNotHarmAnotherUser(t *testing.T) {
 	eve, leave := context.WithCancel(r.as("eve"))
 	defer leave()
 	for range 40 { // eve's stalled calls share the connection that alice uses below
-		s := must(r.through.conn.NewStream(eve, &grpc.StreamDesc{}, pb.KV_Range_FullMethodName))
+		s := must.Get(r.through.conn.NewStream(eve, &grpc.StreamDesc{}, pb.KV_Range_FullMethodName))
 		r.wantError("sending", s.SendMsg(request), nil)
 	}
 	r.await("eve's readers wait", func() bool { return r.cfg.Budget.Stats().Waiting > 0 })
@@ -135,9 +136,9 @@ func TestPausedWatchReleasesStreamAndMissesNoEvents(t *testing.T) {
 	}
 	ctx, leave := context.WithCancel(r.ctx)
 	defer leave()
-	w := must(r.through.Watch(ctx))
+	w := must.Get(r.through.Watch(ctx))
 	r.wantError("sending", w.Send(createRequest(&pb.WatchCreateRequest{Key: []byte("k"), RangeEnd: []byte("l"), StartRevision: first})), nil)
-	must(w.Recv())
+	must.Get(w.Recv())
 	last := first + events - 1
 	r.await("the proxy closes its watch", func() bool {
 		if last < first+3*events {
@@ -146,7 +147,7 @@ func TestPausedWatchReleasesStreamAndMissesNoEvents(t *testing.T) {
 		return r.proxy.Status().ClusterWatches == 0
 	})
 	for next := first; next <= last; {
-		for _, e := range must(w.Recv()).Events {
+		for _, e := range must.Get(w.Recv()).Events {
 			if e.Kv.ModRevision != next {
 				t.Fatalf("got revision %d, want %d", e.Kv.ModRevision, next)
 			}
@@ -168,14 +169,14 @@ func TestALargeEventWaitsForMemoryAndReachesAllDistinctWatches(t *testing.T) {
 	r := newTightRig(t)
 	var watches []pb.Watch_WatchClient
 	for i := range 20 {
-		w := must(r.through.Watch(r.ctx))
+		w := must.Get(r.through.Watch(r.ctx))
 		r.wantError("sending", w.Send(createRequest(&pb.WatchCreateRequest{Key: []byte("k"), RangeEnd: fmt.Append(nil, "k", i)})), nil)
-		must(w.Recv())
+		must.Get(w.Recv())
 		watches = append(watches, w)
 	}
 	r.put("other", "")
 	// The compaction must not cancel the idle watches.
-	must(r.direct.Compact(r.ctx, &pb.CompactionRequest{Revision: r.put("other", "")}))
+	must.Get(r.direct.Compact(r.ctx, &pb.CompactionRequest{Revision: r.put("other", "")}))
 	release := r.fillBudget()
 	value := strings.Repeat("v", 300<<10)
 	revisions := []int64{r.put("k", value), r.put("k", value)}
@@ -216,7 +217,8 @@ func TestAWriteWithALargeReplyWaitsForMemoryBeforeItIsExecuted(t *testing.T) {
 	} {
 		before := r.put("k", value)
 		wantWrites := func(want int64) {
-			if got := must(r.direct.Range(r.ctx, &pb.RangeRequest{Key: []byte("k")})).Header.Revision - before; got != want {
+			got := must.Get(r.direct.Range(r.ctx, &pb.RangeRequest{Key: []byte("k")})).Header.Revision - before
+			if got != want {
 				t.Errorf("%s has written %d times, want %d", name, got, want)
 			}
 		}

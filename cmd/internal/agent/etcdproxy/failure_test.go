@@ -28,6 +28,7 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/agent/authcache"
 	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func (r *rig) wantCode(what string, err error, want codes.Code) {
@@ -110,18 +111,18 @@ func TestAnUnusableAccountsFileAllowsNothing(t *testing.T) {
 	r.cutLink()
 	r.stop()
 	file := r.cfg.path(accountsFile)
-	whole := must(os.ReadFile(file))
+	whole := must.Get(os.ReadFile(file))
 	r.start()
 	for name, data := range map[string][]byte{
 		"empty": {}, "truncated": whole[:len(whole)-1], "version": bytes.Replace(whole, []byte("accounts 1"), []byte("accounts 2"), 1),
 		"wrong type": fmt.Appendf(nil, "muster etcd accounts 1 %x\n[]", sha256.Sum256([]byte("[]"))), "directory": nil,
 	} {
 		r.stop()
-		must(0, os.RemoveAll(file))
+		must.Get(0, os.RemoveAll(file))
 		if data == nil {
-			must(0, os.Mkdir(file, 0o700))
+			must.Get(0, os.Mkdir(file, 0o700))
 		} else {
-			must(0, os.WriteFile(file, data, 0o600))
+			must.Get(0, os.WriteFile(file, data, 0o600))
 		}
 		r.start()
 		r.wantRefusal(r.ctx, name, authcache.ErrUnconfirmed)
@@ -131,17 +132,17 @@ func TestAnUnusableAccountsFileAllowsNothing(t *testing.T) {
 func TestAFailedSaveRemovesTheAccountsAndIsRetried(t *testing.T) {
 	r := newRig(t, "app/")
 	r.awaitCache(r.put("app/k", "v"))
-	must(r.proxy.local.accounts.Refresh(r.ctx))
+	must.Get(r.proxy.local.accounts.Refresh(r.ctx))
 	file := r.cfg.path(accountsFile)
-	must(0, os.MkdirAll(filepath.Join(file+".tmp", "obstacle"), 0o700))
+	must.Get(0, os.MkdirAll(filepath.Join(file+".tmp", "obstacle"), 0o700))
 	r.enableUsers()
 	r.wantRefusal(r.as("alice"), "alice", nil)
 	if _, err := os.Stat(file); err == nil || r.proxy.Status().SaveError == "" {
 		t.Fatalf("the outdated file: %v; status: %+v", err, r.proxy.Status())
 	}
-	must(0, os.RemoveAll(file+".tmp"))
-	must(r.proxy.local.accounts.Refresh(r.ctx))
-	if !bytes.Contains(must(os.ReadFile(file)), []byte("alice")) || r.proxy.Status().SaveError != "" {
+	must.Get(0, os.RemoveAll(file+".tmp"))
+	must.Get(r.proxy.local.accounts.Refresh(r.ctx))
+	if !bytes.Contains(must.Get(os.ReadFile(file)), []byte("alice")) || r.proxy.Status().SaveError != "" {
 		t.Errorf("the accounts were not saved again: %+v", r.proxy.Status())
 	}
 }
@@ -149,10 +150,14 @@ func TestAFailedSaveRemovesTheAccountsAndIsRetried(t *testing.T) {
 func TestCacheEnforcesPermissionsDuringOutage(t *testing.T) {
 	r := newRig(t, "app/")
 	r.enableUsers()
-	must(r.direct.RoleGrantPermission(r.root, &pb.AuthRoleGrantPermissionRequest{Name: "eve", Perm: &authpb.Permission{PermType: authpb.Permission_WRITE, Key: []byte("app/k")}}))
+	must.Get(r.direct.RoleGrantPermission(r.root, &pb.AuthRoleGrantPermissionRequest{
+		Name: "eve", Perm: &authpb.Permission{PermType: authpb.Permission_WRITE, Key: []byte("app/k")},
+	}))
 	oldPassword := r.as("bob")
-	must(r.direct.UserChangePassword(r.root, &pb.AuthUserChangePasswordRequest{Name: "bob", Password: "new"}))
-	newPassword, alice, idle, eve, root := must(r.logIn(r.through, "bob", "new")), r.as("alice"), r.as("alice"), r.as("eve"), r.as("root")
+	must.Get(r.direct.UserChangePassword(r.root, &pb.AuthUserChangePasswordRequest{Name: "bob", Password: "new"}))
+	newPassword, alice, idle, eve, root := must.Get(r.logIn(r.through, "bob", "new")), r.as("alice"), r.as(
+		"alice",
+	), r.as("eve"), r.as("root")
 	r.awaitCache(r.put("app/k", "v"))
 	health := func() int {
 		w := httptest.NewRecorder()
@@ -177,13 +182,13 @@ func TestCacheEnforcesPermissionsDuringOutage(t *testing.T) {
 
 	// Simulate an agent that saw a change of roles, but lost its connection before it could confirm
 	// the accounts.
-	must(r.direct.RoleAdd(r.root, &pb.AuthRoleAddRequest{Name: "new"}))
+	must.Get(r.direct.RoleAdd(r.root, &pb.AuthRoleAddRequest{Name: "new"}))
 	r.confirmDirectly()
 	_, _ = r.proxy.local.accounts.Refresh(r.ctx)
 	r.wantRefusal(alice, "an outdated account", authcache.ErrUnconfirmed)
 	_, err = r.logIn(r.through, "alice", "alice's")
 	r.wantError("a login to an outdated account", err, authcache.ErrUnconfirmed)
-	if saved := must(os.ReadFile(r.cfg.path(accountsFile))); bytes.Contains(saved, []byte("alice")) {
+	if saved := must.Get(os.ReadFile(r.cfg.path(accountsFile))); bytes.Contains(saved, []byte("alice")) {
 		t.Errorf("an outdated account was saved: %s", saved)
 	}
 }
@@ -194,7 +199,7 @@ func TestAChangeOfRolesThroughTheProxyAppliesAtOnce(t *testing.T) {
 	alice := r.as("alice")
 	r.awaitCache(r.put("app/k", "v"))
 	r.wantRefusal(alice, "with her role", nil)
-	must(r.through.UserRevokeRole(r.root, &pb.AuthUserRevokeRoleRequest{Name: "alice", Role: "alice"}))
+	must.Get(r.through.UserRevokeRole(r.root, &pb.AuthUserRevokeRoleRequest{Name: "alice", Role: "alice"}))
 	r.wantRefusal(alice, "without her role", rpctypes.ErrGRPCPermissionDenied)
 	_, err := r.logIn(r.through, "alice", "wrong")
 	r.wantError("a wrong password", err, rpctypes.ErrGRPCAuthFailed)
@@ -229,9 +234,9 @@ func TestRemoveUnusedKeepsConfiguredPrefixes(t *testing.T) {
 	dir := t.TempDir()
 	kept := map[string]bool{copyName("a"): true, copyName("b"): false, accountsFile: true, "registry.copy": true}
 	for name := range kept {
-		must(0, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
+		must.Get(0, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
 	}
-	must(0, RemoveUnused(dir, []string{"a"}))
+	must.Get(0, RemoveUnused(dir, []string{"a"}))
 	for name, want := range kept {
 		if _, err := os.Stat(filepath.Join(dir, name)); (err == nil) != want {
 			t.Errorf("%s: %v", name, err)
@@ -249,11 +254,14 @@ func TestLimitsAndShutdownReachTheClient(t *testing.T) {
 	r.wantCode("an unknown method", r.through.conn.Invoke(r.ctx, "/a.B/C", &pb.PutRequest{}, &pb.PutResponse{}), codes.Unimplemented)
 	r.wantCode("a backup", r.through.conn.Invoke(r.ctx, "/musterpb.Backup/Base", &pb.PutRequest{}, &pb.PutResponse{}), codes.Unimplemented)
 	r.wantCode("a Follow stream", r.through.conn.Invoke(r.ctx, "/musterpb.Registry/Follow", &pb.PutRequest{}, &pb.PutResponse{}), codes.Unimplemented)
-	if got := must(pb.NewClusterClient(r.through.conn).MemberList(r.ctx, &pb.MemberListRequest{})).Members[0].ClientURLs; got[0] != r.cfg.AdvertiseURL {
+	got := must.Get(pb.NewClusterClient(r.through.conn).MemberList(
+		r.ctx, &pb.MemberListRequest{},
+	)).Members[0].ClientURLs
+	if got[0] != r.cfg.AdvertiseURL {
 		t.Errorf("the member list has %q", got)
 	}
 	snapshot := func() (err error) {
-		for s := must(pb.NewMaintenanceClient(r.through.conn).Snapshot(r.ctx, &pb.SnapshotRequest{})); err == nil; {
+		for s := must.Get(pb.NewMaintenanceClient(r.through.conn).Snapshot(r.ctx, &pb.SnapshotRequest{})); err == nil; {
 			_, err = s.Recv()
 		}
 		return err
@@ -277,7 +285,7 @@ func TestLimitsAndShutdownReachTheClient(t *testing.T) {
 
 func TestPortAcceptsOnlyItsProtocol(t *testing.T) {
 	r := newRig(t)
-	id := must(pki.Open(pki.Config{Auto: true, Logger: r.cfg.Logger}, "127.0.0.1"))
+	id := must.Get(pki.Open(pki.Config{Auto: true, Logger: r.cfg.Logger}, "127.0.0.1"))
 	secure := id.Server("h2")
 	current := secure.GetConfigForClient
 	secure.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
@@ -285,11 +293,11 @@ func TestPortAcceptsOnlyItsProtocol(t *testing.T) {
 		c.ClientAuth = tls.RequestClientCert
 		return c, err
 	}
-	l := must(net.Listen("tcp", "127.0.0.1:0"))
+	l := must.Get(net.Listen("tcp", "127.0.0.1:0"))
 	r.proxy.Serve(l, Port{TLS: secure})
 	read := func(kv pb.KVClient) error { _, err := kv.Range(r.ctx, &pb.RangeRequest{Key: []byte("k")}); return err }
 	overTLS := func(addr string) pb.KVClient {
-		c := must(grpc.NewClient(addr, grpc.WithTransportCredentials(credentials.NewTLS(id.Client("127.0.0.1")))))
+		c := must.Get(grpc.NewClient(addr, grpc.WithTransportCredentials(credentials.NewTLS(id.Client("127.0.0.1")))))
 		t.Cleanup(func() { c.Close() })
 		return pb.NewKVClient(c)
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/agent/authcache"
 	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -23,7 +24,7 @@ func (r *rig) expecting(history string) context.Context {
 
 func (r *rig) memberHistory() string {
 	var header metadata.MD
-	must(r.direct.AuthStatus(r.expecting(historyid.Query), &pb.AuthStatusRequest{}, grpc.Header(&header)))
+	must.Get(r.direct.AuthStatus(r.expecting(historyid.Query), &pb.AuthStatusRequest{}, grpc.Header(&header)))
 	return header[historyid.Key][0]
 }
 
@@ -58,7 +59,7 @@ func TestTheProxySpeaksTheHistoryProtocolAsAMemberDoes(t *testing.T) {
 			return err
 		},
 		"keep-alive": func(ctx context.Context, s stubs, opts ...grpc.CallOption) (err error) {
-			stream := must(s.LeaseKeepAlive(ctx, opts...))
+			stream := must.Get(s.LeaseKeepAlive(ctx, opts...))
 			stream.Send(&pb.LeaseKeepAliveRequest{ID: 1})
 			for stream.CloseSend(); err == nil; {
 				_, err = stream.Recv()
@@ -84,7 +85,7 @@ func TestTheProxySpeaksTheHistoryProtocolAsAMemberDoes(t *testing.T) {
 			}
 		}
 	}
-	if header := must(must(r.through.Watch(r.expecting(own))).Header()); len(header[historyid.Key]) != 1 {
+	if header := must.Get(must.Get(r.through.Watch(r.expecting(own))).Header()); len(header[historyid.Key]) != 1 {
 		t.Errorf("an idle stream has the header %v", header)
 	}
 }
@@ -103,7 +104,7 @@ func TestAWriteForALostHistoryIsNotExecutedInTheNewOne(t *testing.T) {
 	if got := trailer[historyid.Key]; len(got) != 1 || got[0] != r.memberHistory() {
 		t.Errorf("the trailer is %v", trailer)
 	}
-	if must(r.direct.Range(r.ctx, &pb.RangeRequest{Key: []byte("k")})).Count != 0 {
+	if must.Get(r.direct.Range(r.ctx, &pb.RangeRequest{Key: []byte("k")})).Count != 0 {
 		t.Error("the write was executed")
 	}
 }
@@ -135,9 +136,9 @@ func TestWatchesOfALostHistoryEndAsCompacted(t *testing.T) {
 	first, _ := r.watch(r.ctx, 0)
 	second, _ := r.watch(r.ctx, 0)
 	aware, _ := r.watch(r.expecting(r.memberHistory()), 0)
-	renewals := must(r.through.LeaseKeepAlive(r.ctx))
+	renewals := must.Get(r.through.LeaseKeepAlive(r.ctx))
 	renewals.Send(&pb.LeaseKeepAliveRequest{ID: 1})
-	must(renewals.Recv())
+	must.Get(renewals.Recv())
 	r.bootstrap()
 	r.dropLink()
 	r.wantCompacted(first)
@@ -151,11 +152,11 @@ func TestWatchesOfALostHistoryEndAsCompacted(t *testing.T) {
 
 	// The stream stays usable with the new cluster, whose revisions are lower.
 	first.Send(createRequest(&pb.WatchCreateRequest{Key: []byte("app/k")}))
-	must(first.Recv())
+	must.Get(first.Recv())
 	rev := r.put("app/k", "new")
 	r.wantEvents(first, rev, rev)
 	first.Send(progressRequest)
-	if got := must(first.Recv()).Header.Revision; got != rev {
+	if got := must.Get(first.Recv()).Header.Revision; got != rev {
 		t.Errorf("progress at revision %d; want %d", got, rev)
 	}
 	r.awaitMemberWatches(1)
@@ -189,9 +190,9 @@ func TestAWatchResumedAfterAnOutageLearnsOfANewHistory(t *testing.T) {
 
 func TestTheSDKNoticesANewHistoryThroughTheProxy(t *testing.T) {
 	r := newRig(t)
-	client := must(sdk.Open(r.ctx, sdk.Config{Endpoints: []string{r.addr}}))
+	client := must.Get(sdk.Open(r.ctx, sdk.Config{Endpoints: []string{r.addr}}))
 	defer client.Close()
-	rev := must(client.Put(r.ctx, "k", nil)).Header.Revision
+	rev := must.Get(client.Put(r.ctx, "k", nil)).Header.Revision
 	if got := client.History(); got != r.memberHistory() {
 		t.Fatalf("the client is bound to %q", got)
 	}
@@ -207,7 +208,7 @@ func TestTheSDKNoticesANewHistoryThroughTheProxy(t *testing.T) {
 			r.dropLink()
 		}
 	}
-	must(client.Put(r.ctx, "k", nil))
+	must.Get(client.Put(r.ctx, "k", nil))
 	if client.History() != r.memberHistory() {
 		t.Errorf("the client is still bound to %q", client.History())
 	}
@@ -220,7 +221,7 @@ func TestCachesAndAccountsFromBeforeARestoreAreNotUsed(t *testing.T) {
 	r.awaitCache(r.put("app/k", "old"))
 	r.stop()
 	accounts, copied := r.cfg.path(accountsFile), r.cfg.path(copyName("app/"))
-	oldAccounts, oldCopy := must(os.ReadFile(accounts)), must(os.ReadFile(copied))
+	oldAccounts, oldCopy := must.Get(os.ReadFile(accounts)), must.Get(os.ReadFile(copied))
 	r.start()
 
 	r.bootstrap()
@@ -237,7 +238,7 @@ func TestCachesAndAccountsFromBeforeARestoreAreNotUsed(t *testing.T) {
 	restart := func(file string, old []byte) {
 		r.stop()
 		if file != "" {
-			must(0, os.WriteFile(file, old, 0o600))
+			must.Get(0, os.WriteFile(file, old, 0o600))
 		}
 		r.start()
 	}

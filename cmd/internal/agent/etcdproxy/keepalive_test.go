@@ -6,6 +6,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func TestKeepAlivesShareAStreamWithinOneUserAndFailAlone(t *testing.T) {
@@ -13,10 +15,12 @@ func TestKeepAlivesShareAStreamWithinOneUserAndFailAlone(t *testing.T) {
 	r.enableUsers()
 	const roots, unknown = 3, 4
 	for id := range int64(roots) {
-		must(r.direct.LeaseGrant(r.root, &pb.LeaseGrantRequest{ID: id + 1, TTL: 601 + id}))
+		must.Get(r.direct.LeaseGrant(r.root, &pb.LeaseGrantRequest{ID: id + 1, TTL: 601 + id}))
 	}
-	must(r.direct.Put(r.root, &pb.PutRequest{Key: []byte("root's"), Lease: roots}))
-	open := func(ctx context.Context) pb.Lease_LeaseKeepAliveClient { return must(r.through.LeaseKeepAlive(ctx)) }
+	must.Get(r.direct.Put(r.root, &pb.PutRequest{Key: []byte("root's"), Lease: roots}))
+	open := func(ctx context.Context) pb.Lease_LeaseKeepAliveClient {
+		return must.Get(r.through.LeaseKeepAlive(ctx))
+	}
 	renew := func(s pb.Lease_LeaseKeepAliveClient, id int64) error {
 		s.Send(&pb.LeaseKeepAliveRequest{ID: id})
 		_, err := s.Recv()
@@ -51,7 +55,7 @@ func TestKeepAlivesShareAStreamWithinOneUserAndFailAlone(t *testing.T) {
 	r.await("each user has one stream", func() bool { return r.proxy.renewals.open.Load() == 2 })
 
 	r.wantError("no token", renew(open(r.ctx), 1), rpctypes.ErrGRPCUserEmpty)
-	must(r.direct.UserDelete(r.root, &pb.AuthUserDeleteRequest{Name: "alice"}))
+	must.Get(r.direct.UserDelete(r.root, &pb.AuthUserDeleteRequest{Name: "alice"}))
 	r.wantError("a deleted user", renew(streams[0], 1), errLogInAgain)
 	r.wantError("another user", renew(streams[1], 1), nil)
 	for _, s := range streams {

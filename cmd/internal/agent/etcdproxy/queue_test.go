@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // A scriptedQueue is a member's Queue service that accepts every stream, and runs the function.
@@ -48,7 +49,7 @@ func newQueueRig(t *testing.T, q scriptedQueue) *rig {
 }
 
 func (r *rig) openQueue(ctx context.Context) (musterpb.Queue_DispatchClient, error) {
-	s := must(musterpb.NewQueueClient(r.through.conn).Dispatch(ctx))
+	s := must.Get(musterpb.NewQueueClient(r.through.conn).Dispatch(ctx))
 	_ = s.Send(wrapperspb.Bytes([]byte("app/q/"))) // Recv reports a failure
 	_, err := s.Recv()
 	return s, err
@@ -62,7 +63,7 @@ func TestAMemberWithoutTheQueueServiceIsReportedAsSuch(t *testing.T) {
 
 func TestAHalfClosedQueueStreamGetsItsReplies(t *testing.T) {
 	r := newQueueRig(t, echoQueue)
-	s := must(r.openQueue(r.ctx))
+	s := must.Get(r.openQueue(r.ctx))
 	r.wantError("sending", s.Send(wrapperspb.Bytes([]byte("a"))), nil)
 	r.wantError("closing", s.CloseSend(), nil)
 
@@ -80,7 +81,7 @@ func TestAnInterruptedQueueStreamDeclinesNothing(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newQueueRig(t, echoQueue)
-			s := must(r.openQueue(r.ctx))
+			s := must.Get(r.openQueue(r.ctx))
 			interrupt(r)
 
 			_, err := s.Recv()
@@ -97,14 +98,14 @@ func TestQueueStreamsCountAgainstTheBudget(t *testing.T) {
 	r := newQueueRig(t, echoQueue)
 	ctx, leave := context.WithCancel(r.ctx)
 	defer leave()
-	s, inbound := must(r.openQueue(ctx)), r.cfg.Budget.Inbound()
+	s, inbound := must.Get(r.openQueue(ctx)), r.cfg.Budget.Inbound()
 
 	account := budget.Account("", r.addr)
 	a, b := inbound.Open(account, nil), inbound.Open(account, nil)
 	a.Charge(testBudget)
 	b.Charge(testBudget)
 	r.wantError("sending a small request", s.Send(wrapperspb.Bytes([]byte("a"))), nil)
-	must(s.Recv())
+	must.Get(s.Recv())
 	r.wantError("sending a large request", s.Send(large), nil)
 	r.await("the large request waits", func() bool { return inbound.Stats().Waiting > 0 })
 
@@ -116,7 +117,7 @@ func TestQueueStreamsCountAgainstTheBudget(t *testing.T) {
 	leave()
 	r.awaitEmptyBudget()
 
-	s = must(r.openQueue(r.ctx))
+	s = must.Get(r.openQueue(r.ctx))
 	_ = s.Send(wrapperspb.Bytes(make([]byte, r.cfg.MaxRequestBytes))) // Recv reports the failure
 	_, err := s.Recv()
 	r.wantCode("an oversized request", err, codes.ResourceExhausted)
@@ -131,7 +132,7 @@ func TestAQueueRequestStaysChargedWhileTheMemberDoesNotRead(t *testing.T) {
 	defer leave()
 
 	for range 3 {
-		s := must(r.openQueue(ctx))
+		s := must.Get(r.openQueue(ctx))
 		r.wantError("sending", s.Send(wrapperspb.Bytes(make([]byte, 1900<<10))), nil)
 	}
 	r.await("a request waits", func() bool { return r.cfg.Budget.Inbound().Stats().Waiting > 0 })

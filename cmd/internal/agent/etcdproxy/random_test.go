@@ -12,6 +12,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 var histories = flag.Int("histories", 4, "how many random histories of watches to play")
@@ -156,7 +158,7 @@ func TestMergedWatchesEqualDirectOnesInRandomHistories(t *testing.T) {
 func (r *rig) play(rng *rand.Rand) (clients []*recorder) {
 	rev := r.put("k0", "")
 	for range 4 {
-		c := &recorder{Watch_WatchClient: must(r.through.Watch(r.ctx))}
+		c := &recorder{Watch_WatchClient: must.Get(r.through.Watch(r.ctx))}
 		c.create(rng, rev) // this watch is never canceled, so progress requests always get a reply
 		clients = append(clients, c)
 		go c.run(r.T)
@@ -174,7 +176,7 @@ func (r *rig) play(rng *rand.Rand) (clients []*recorder) {
 		case n < 45:
 			r.dropLink()
 		default:
-			rev = must(r.direct.Txn(r.ctx, randomWrite(rng))).Header.Revision
+			rev = must.Get(r.direct.Txn(r.ctx, randomWrite(rng))).Header.Revision
 		}
 	}
 	for _, c := range clients {
@@ -214,9 +216,9 @@ func (r *rig) compare(clients []*recorder) {
 }
 
 func (r *rig) watchDirectly(request *pb.WatchCreateRequest) (events []*mvccpb.Event) {
-	s := must(r.direct.Watch(r.ctx))
+	s := must.Get(r.direct.Watch(r.ctx))
 	s.Send(createRequest(request))
-	for got := must(s.Recv()); !got.Canceled; got = must(s.Recv()) {
+	for got := must.Get(s.Recv()); !got.Canceled; got = must.Get(s.Recv()) {
 		events = append(events, got.Events...)
 		if got.WatchId == noWatch {
 			s.Send(cancelRequest(0))

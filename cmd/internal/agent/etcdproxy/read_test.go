@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/cmd/internal/agent/authcache"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func (r *rig) localReads() int {
@@ -61,8 +62,8 @@ func TestCacheMatchesMemberAndReadsOwnWrites(t *testing.T) {
 	r.awaitCache(1)
 	key := func() []byte { return fmt.Appendf(nil, "%c%d", "kkkkkkkx"[rng.IntN(8)], rng.IntN(10)) }
 	for range 400 {
-		must(r.through.DeleteRange(r.ctx, &pb.DeleteRangeRequest{Key: key()}))
-		rev := must(r.through.Put(r.ctx, &pb.PutRequest{Key: key(), Value: key()})).Header.Revision
+		must.Get(r.through.DeleteRange(r.ctx, &pb.DeleteRangeRequest{Key: key()}))
+		rev := must.Get(r.through.Put(r.ctx, &pb.PutRequest{Key: key(), Value: key()})).Header.Revision
 		some := func() int64 { return int64(rng.IntN(6)/5) * max(1, rev-rng.Int64N(20)) }
 		q := &pb.RangeRequest{
 			Key: key(), RangeEnd: [][]byte{nil, key(), {'l'}, {'l'}, {0}}[rng.IntN(5)], Serializable: rng.IntN(8) > 0, Limit: rng.Int64N(5) - 1,
@@ -71,7 +72,8 @@ func TestCacheMatchesMemberAndReadsOwnWrites(t *testing.T) {
 			MinModRevision: some(), MaxModRevision: some(), MinCreateRevision: some(), MaxCreateRevision: some(),
 		}
 		before := r.localReads()
-		if got, want := must(r.through.Range(r.ctx, q)), must(r.direct.Range(r.ctx, q)); !proto.Equal(got, want) {
+		got, want := must.Get(r.through.Range(r.ctx, q)), must.Get(r.direct.Range(r.ctx, q))
+		if !proto.Equal(got, want) {
 			t.Fatalf("%v:\n got %v\nwant %v", q, got, want)
 		}
 		if !q.Serializable && r.localReads() != before {
@@ -97,10 +99,10 @@ func TestTheCacheShowsNothingWrittenAfterARevocation(t *testing.T) {
 		t.Error("the cache answered neither")
 	}
 	r.revoke("alice")
-	must(r.direct.UserChangePassword(r.root, &pb.AuthUserChangePasswordRequest{Name: "bob", Password: "new"}))
+	must.Get(r.direct.UserChangePassword(r.root, &pb.AuthUserChangePasswordRequest{Name: "bob", Password: "new"}))
 	r.awaitCache(r.put("app/k", "secret"))
 	r.wantRefusal(alice, "alice without her role", rpctypes.ErrGRPCPermissionDenied)
-	r.wantRefusal(must(r.logIn(r.through, "bob", "new")), "bob's new password", nil)
+	r.wantRefusal(must.Get(r.logIn(r.through, "bob", "new")), "bob's new password", nil)
 	r.wantRefusal(bob, "bob's old password", rpctypes.ErrGRPCInvalidAuthToken)
 }
 
@@ -144,7 +146,8 @@ func TestPermittedReadsSurviveOutageAndRestart(t *testing.T) {
 			t.Errorf("call %d without the cluster: %v", i, err)
 		}
 	}
-	if saved := must(os.ReadFile(r.cfg.path(accountsFile))); bytes.Contains(saved, []byte("alice's")) || bytes.Contains(saved, []byte("bob\"")) {
+	if saved := must.Get(os.ReadFile(r.cfg.path(accountsFile))); bytes.Contains(saved, []byte("alice's")) ||
+		bytes.Contains(saved, []byte("bob\"")) {
 		t.Errorf("the file holds %s", saved)
 	}
 
@@ -165,13 +168,13 @@ func TestDamagedOrExpiredCacheServesNoReads(t *testing.T) {
 	restart(func() {})
 	r.wantStale(r.ctx, "app/k", "v")
 	file := r.cfg.path(accountsFile)
-	whole := must(os.ReadFile(file))
+	whole := must.Get(os.ReadFile(file))
 	restart(func() { os.WriteFile(file, bytes.Replace(whole, []byte("enabled"), []byte("enablex"), 1), 0o600) })
 	r.wantRefusal(r.ctx, "damaged permissions", authcache.ErrUnconfirmed)
 	restart(func() { os.WriteFile(file, whole, 0o600); r.cfg.MaxStale = 2 * time.Second })
 	r.await("the cache is too old", func() bool { _, _, err := r.get(r.ctx, "app/k"); return status.Code(err) == codes.Unavailable })
 	r.stop()
-	if err := RemoveUnused(r.cfg.Dir, nil); err != nil || len(must(os.ReadDir(r.cfg.Dir))) > 0 {
+	if err := RemoveUnused(r.cfg.Dir, nil); err != nil || len(must.Get(os.ReadDir(r.cfg.Dir))) > 0 {
 		t.Errorf("files are left: %v", err)
 	}
 }

@@ -28,6 +28,7 @@ import (
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/relaylimit"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -56,14 +57,6 @@ type stubs struct {
 	conn *grpc.ClientConn
 }
 
-// must returns v and panics on error. Use it only for test setup.
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
 func newRig(t *testing.T, prefixes ...string) *rig {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
@@ -85,7 +78,7 @@ func (r *rig) bootstrap() {
 	cfg.Logger, cfg.Registry = r.cfg.Logger, prometheus.NewRegistry()
 	cfg.WatchProgressNotifyInterval = 500 * time.Millisecond
 	cfg.Services = r.services
-	s := must(server.Open(r.ctx, cfg))
+	s := must.Get(server.Open(r.ctx, cfg))
 	r.Cleanup(func() { s.Close(context.WithoutCancel(r.ctx)) })
 	<-s.Ready()
 	r.root, r.member, r.memberMetrics = r.ctx, strings.TrimPrefix(s.ClientURLs()[0], "http://"), cfg.Registry
@@ -94,7 +87,7 @@ func (r *rig) bootstrap() {
 }
 
 func (r *rig) dial(addr string) stubs {
-	c := must(grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()),
+	c := must.Get(grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithStaticStreamWindowSize(64<<10), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32))))
 	r.Cleanup(func() { c.Close() })
 	return stubs{pb.NewKVClient(c), pb.NewWatchClient(c), pb.NewLeaseClient(c), pb.NewAuthClient(c), c}
@@ -102,7 +95,7 @@ func (r *rig) dial(addr string) stubs {
 
 // start starts a proxy that reuses the previous proxy's binding file.
 func (r *rig) start() {
-	r.cfg.Client = must(sdk.Open(r.ctx, sdk.Config{
+	r.cfg.Client = must.Get(sdk.Open(r.ctx, sdk.Config{
 		Internal: clientinfo.Options{
 			Binding: binding.New(binding.Config{Policy: binding.Strict, File: r.bindingFile}),
 			Dial:    relaylimit.DialOptions(r.cfg.Budget),
@@ -126,8 +119,8 @@ func (r *rig) start() {
 		},
 		History: func() historyid.ID { return bound.Current().History }, Version: func() int64 { return 0 }, Logger: r.cfg.Logger,
 	}, r.cfg.Client, authcache.DefaultUser{})
-	r.proxy = must(Open(r.ctx, r.cfg))
-	l := must(net.Listen("tcp", "127.0.0.1:0"))
+	r.proxy = must.Get(Open(r.ctx, r.cfg))
+	l := must.Get(net.Listen("tcp", "127.0.0.1:0"))
 	r.proxy.Serve(l, Port{Plain: true})
 	r.addr = l.Addr().String()
 	r.through = r.dial(r.addr)
@@ -170,16 +163,16 @@ func (r *rig) cutLink() {
 // user has a role with the user's name. Passwords follow the pattern "alice's" for alice.
 func (r *rig) enableUsers() {
 	for name, prefix := range map[string]string{"root": "", "alice": "app/", "bob": "app/", "eve": "app/eve/"} {
-		must(r.direct.UserAdd(r.ctx, &pb.AuthUserAddRequest{Name: name, Password: name + "'s"}))
+		must.Get(r.direct.UserAdd(r.ctx, &pb.AuthUserAddRequest{Name: name, Password: name + "'s"}))
 		if prefix != "" {
-			must(r.direct.RoleAdd(r.ctx, &pb.AuthRoleAddRequest{Name: name}))
+			must.Get(r.direct.RoleAdd(r.ctx, &pb.AuthRoleAddRequest{Name: name}))
 			perm := &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte(prefix), RangeEnd: []byte(sdk.PrefixEnd(prefix))}
-			must(r.direct.RoleGrantPermission(r.ctx, &pb.AuthRoleGrantPermissionRequest{Name: name, Perm: perm}))
+			must.Get(r.direct.RoleGrantPermission(r.ctx, &pb.AuthRoleGrantPermissionRequest{Name: name, Perm: perm}))
 		}
-		must(r.direct.UserGrantRole(r.ctx, &pb.AuthUserGrantRoleRequest{User: name, Role: name}))
+		must.Get(r.direct.UserGrantRole(r.ctx, &pb.AuthUserGrantRoleRequest{User: name, Role: name}))
 	}
-	must(r.direct.AuthEnable(r.ctx, &pb.AuthEnableRequest{}))
-	r.root = must(r.logIn(r.direct, "root", "root's"))
+	must.Get(r.direct.AuthEnable(r.ctx, &pb.AuthEnableRequest{}))
+	r.root = must.Get(r.logIn(r.direct, "root", "root's"))
 }
 
 func (r *rig) logIn(at stubs, name, password string) (context.Context, error) {
@@ -187,14 +180,14 @@ func (r *rig) logIn(at stubs, name, password string) (context.Context, error) {
 	return metadata.AppendToOutgoingContext(r.ctx, "token", a.GetToken()), err
 }
 
-func (r *rig) as(name string) context.Context { return must(r.logIn(r.through, name, name+"'s")) }
+func (r *rig) as(name string) context.Context { return must.Get(r.logIn(r.through, name, name+"'s")) }
 
 func (r *rig) revoke(name string) {
-	must(r.direct.UserRevokeRole(r.root, &pb.AuthUserRevokeRoleRequest{Name: name, Role: name}))
+	must.Get(r.direct.UserRevokeRole(r.root, &pb.AuthUserRevokeRoleRequest{Name: name, Role: name}))
 }
 
 func (r *rig) put(key, value string) int64 {
-	return must(r.direct.Put(r.root, &pb.PutRequest{Key: []byte(key), Value: []byte(value)})).Header.Revision
+	return must.Get(r.direct.Put(r.root, &pb.PutRequest{Key: []byte(key), Value: []byte(value)})).Header.Revision
 }
 
 func (r *rig) await(what string, done func() bool) {
@@ -214,7 +207,7 @@ func (r *rig) wantError(what string, got, want error) {
 }
 
 func metric(in *prometheus.Registry, name string) int {
-	for _, family := range must(in.Gather()) {
+	for _, family := range must.Get(in.Gather()) {
 		if family.GetName() == name {
 			return int(family.Metric[0].GetGauge().GetValue() + family.Metric[0].GetCounter().GetValue())
 		}

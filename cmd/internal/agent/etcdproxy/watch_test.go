@@ -10,6 +10,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 var progressRequest = &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
@@ -20,9 +22,9 @@ func cancelRequest(id int64) *pb.WatchRequest {
 
 // watch opens a watch on app/ through the proxy, and returns the reason if it is rejected.
 func (r *rig) watch(ctx context.Context, start int64) (pb.Watch_WatchClient, string) {
-	s := must(r.through.Watch(ctx))
+	s := must.Get(r.through.Watch(ctx))
 	s.Send(createRequest(&pb.WatchCreateRequest{Key: []byte("app/"), RangeEnd: []byte("app0"), StartRevision: start}))
-	return s, must(s.Recv()).CancelReason
+	return s, must.Get(s.Recv()).CancelReason
 }
 
 func (r *rig) wantEvents(s pb.Watch_WatchClient, from, to int64) {
@@ -89,7 +91,7 @@ func TestARevokedPermissionEndsOnlyThatUsersMergedWatches(t *testing.T) {
 	}
 	rev := r.put("app/k", "secret")
 	for _, s := range []pb.Watch_WatchClient{alice1, alice2} {
-		if got := must(s.Recv()); !got.Canceled || got.CancelReason != rpctypes.ErrGRPCPermissionDenied.Error() {
+		if got := must.Get(s.Recv()); !got.Canceled || got.CancelReason != rpctypes.ErrGRPCPermissionDenied.Error() {
 			t.Errorf("after the revocation: %v", got)
 		}
 	}
@@ -100,8 +102,8 @@ func TestPasswordChangeEndsWatch(t *testing.T) {
 	r := newRig(t)
 	r.enableUsers()
 	old, _ := r.watch(r.as("alice"), 0)
-	must(r.direct.UserChangePassword(r.root, &pb.AuthUserChangePasswordRequest{Name: "alice", Password: "new"}))
-	fresh, _ := r.watch(must(r.logIn(r.through, "alice", "new")), 0)
+	must.Get(r.direct.UserChangePassword(r.root, &pb.AuthUserChangePasswordRequest{Name: "alice", Password: "new"}))
+	fresh, _ := r.watch(must.Get(r.logIn(r.through, "alice", "new")), 0)
 	rev := r.put("app/k", "secret")
 	_, err := old.Recv()
 	r.wantError("the old password's watch", err, errLogInAgain)
@@ -132,8 +134,8 @@ func TestStalledClientDelaysNoOthersAndMissesNoEvents(t *testing.T) {
 func TestWatchIDsErrorsAndCompactionMatchMember(t *testing.T) {
 	r := newRig(t)
 	r.put("k", "1")
-	must(r.direct.Compact(r.ctx, &pb.CompactionRequest{Revision: r.put("k", "2"), Physical: true}))
-	direct, through, k := must(r.direct.Watch(r.ctx)), must(r.through.Watch(r.ctx)), []byte("k")
+	must.Get(r.direct.Compact(r.ctx, &pb.CompactionRequest{Revision: r.put("k", "2"), Physical: true}))
+	direct, through, k := must.Get(r.direct.Watch(r.ctx)), must.Get(r.through.Watch(r.ctx)), []byte("k")
 	for i, request := range []*pb.WatchRequest{
 		createRequest(&pb.WatchCreateRequest{Key: k}),
 		createRequest(&pb.WatchCreateRequest{Key: k, WatchId: 1}),
@@ -149,7 +151,7 @@ func TestWatchIDsErrorsAndCompactionMatchMember(t *testing.T) {
 	} {
 		direct.Send(request)
 		through.Send(request)
-		if got, want := must(through.Recv()), must(direct.Recv()); !proto.Equal(got, want) {
+		if got, want := must.Get(through.Recv()), must.Get(direct.Recv()); !proto.Equal(got, want) {
 			t.Fatalf("step %d: got %v, want %v", i, got, want)
 		}
 	}
@@ -161,13 +163,13 @@ func TestOnlyWatchesThatAskForPeriodicProgressGetIt(t *testing.T) {
 	// This watch starts at a future revision. A member sends no progress notifications to such a
 	// watch.
 	future, _ := r.watch(r.ctx, rev+1)
-	s := must(r.through.Watch(r.ctx))
+	s := must.Get(r.through.Watch(r.ctx))
 	s.Send(createRequest(&pb.WatchCreateRequest{Key: []byte("app/"), RangeEnd: []byte("app0"), ProgressNotify: true, WatchId: 7}))
-	must(s.Recv())
+	must.Get(s.Recv())
 	quiet, _ := r.watch(r.ctx, 0)
 	for range 2 {
-		for got := must(s.Recv()); got.WatchId != 7 || got.Header.Revision != rev; {
-			got = must(s.Recv())
+		for got := must.Get(s.Recv()); got.WatchId != 7 || got.Header.Revision != rev; {
+			got = must.Get(s.Recv())
 		}
 		rev = r.put("other", "")
 	}

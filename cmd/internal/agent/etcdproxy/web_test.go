@@ -7,13 +7,15 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func TestJSONIsServedOnTheSamePortWithTheMembersGuards(t *testing.T) {
 	r := newRig(t)
 	r.enableUsers()
 	r.put("app/k", "v")
-	token := must(r.through.Authenticate(r.ctx, &pb.AuthenticateRequest{Name: "alice", Password: "alice's"})).Token
+	token := must.Get(r.through.Authenticate(r.ctx, &pb.AuthenticateRequest{Name: "alice", Password: "alice's"})).Token
 	for _, c := range []struct{ method, path, header, value, want string }{
 		{"POST", "/v3/kv/range", "Authorization", token, `"value":"dg=="`},
 		// The correct password, encoded from "bob:bob's".
@@ -29,10 +31,13 @@ func TestJSONIsServedOnTheSamePortWithTheMembersGuards(t *testing.T) {
 		{"GET", "/health", "Accept", "*/*", `"health":"true"`},
 		{"GET", "/metrics", "Accept", "*/*", "muster_agent_etcd_watchers 0"},
 	} {
-		q := must(http.NewRequestWithContext(r.ctx, c.method, "http://"+r.addr+c.path, strings.NewReader(`{"key": "YXBwL2s="}`)))
+		q := must.Get(http.NewRequestWithContext(
+			r.ctx, c.method, "http://"+r.addr+c.path, strings.NewReader(`{"key": "YXBwL2s="}`),
+		))
 		q.Header.Set(c.header, c.value)
 		q.Host, q.Close = q.Header.Get("Host"), true
-		if got := string(must(io.ReadAll(must(http.DefaultClient.Do(q)).Body))); !strings.Contains(got, c.want) {
+		got := string(must.Get(io.ReadAll(must.Get(http.DefaultClient.Do(q)).Body)))
+		if !strings.Contains(got, c.want) {
 			t.Errorf("%s with %s: got %s, want %s", c.path, c.header, got, c.want)
 		}
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/internal/base/moment"
 	"github.com/musterhq/muster/internal/test/compat"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // Each zip file in fixtures holds an archive that one release's runner wrote, and which all later
@@ -53,13 +54,6 @@ type storedKey struct {
 	Lease   int64  `json:"lease,omitempty"`
 }
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
 func check(tb testing.TB, err error) {
 	tb.Helper()
 	if err != nil {
@@ -68,7 +62,7 @@ func check(tb testing.TB, err error) {
 }
 
 func unpack(t *testing.T, file string) fixture {
-	z, dir := must(zip.OpenReader(file)), t.TempDir()
+	z, dir := must.Get(zip.OpenReader(file)), t.TempDir()
 	defer z.Close()
 	check(t, os.CopyFS(dir, z))
 	return fixture(dir)
@@ -80,7 +74,7 @@ func TestReleasedArchivesRestore(t *testing.T) {
 	} else {
 		t.Parallel()
 	}
-	files := must(filepath.Glob(fixtures + "/*.zip"))
+	files := must.Get(filepath.Glob(fixtures + "/*.zip"))
 	if len(files) == 0 {
 		t.Fatal("found no fixture")
 	}
@@ -88,14 +82,14 @@ func TestReleasedArchivesRestore(t *testing.T) {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			f := unpack(t, file)
 			var want expectedState
-			check(t, json.Unmarshal(must(os.ReadFile(f.expected())), &want))
-			v := must((&archiveflags.Flags{From: f.archive(), Identities: []string{f.key()}}).Open(t.Context()))
+			check(t, json.Unmarshal(must.Get(os.ReadFile(f.expected())), &want))
+			v := must.Get((&archiveflags.Flags{From: f.archive(), Identities: []string{f.key()}}).Open(t.Context()))
 			if r, err := replay.Verify(t.Context(), v, replay.VerifyOptions{}); err != nil || r.Checks.Matched == 0 {
 				t.Errorf("Verify = %+v, %v", r, err)
 			}
 			got := expectedState{Keys: map[int64][]storedKey{}, Last: want.Last}
 			for rev := range want.Keys {
-				view := must(replay.Restore(t.Context(), v, moment.Moment{Revision: rev}, replay.Options{})).View
+				view := must.Get(replay.Restore(t.Context(), v, moment.Moment{Revision: rev}, replay.Options{})).View
 				got.Keys[rev] = nil
 				check(t, view.KV.RangeEach(mvcc.RangeOptions{Key: []byte{0}, End: []byte{0}}, func(r mvcc.Record) bool {
 					got.Keys[rev] = append(got.Keys[rev], storedKey{r.Key(), r.Value(), r.CreateRevision(), r.ModRevision(), r.Lease()})
@@ -116,7 +110,7 @@ func TestReleasedArchivesRestore(t *testing.T) {
 				view.Leases.Each(func(l lease.Lease) bool { got.Leases = append(got.Leases, l.ID); return true })
 			}
 			if !reflect.DeepEqual(got, want) {
-				t.Errorf("restored\n%s\nwant\n%s", must(json.Marshal(got)), must(json.Marshal(want)))
+				t.Errorf("restored\n%s\nwant\n%s", must.Get(json.Marshal(got)), must.Get(json.Marshal(want)))
 			}
 		})
 	}
@@ -125,13 +119,13 @@ func TestReleasedArchivesRestore(t *testing.T) {
 func TestABaseOpensWithoutMuster(t *testing.T) {
 	t.Parallel()
 	f := unpack(t, fixtures+"/format-1.zip")
-	sealed := must(os.ReadFile(must(filepath.Glob(f.archive() + "/*/base/*.db.gz.age"))[0]))
-	keys := must(age.ParseIdentities(bytes.NewReader(must(os.ReadFile(f.key())))))
-	plain := must(io.ReadAll(must(gzip.NewReader(must(age.Decrypt(bytes.NewReader(sealed), keys...))))))
+	sealed := must.Get(os.ReadFile(must.Get(filepath.Glob(f.archive() + "/*/base/*.db.gz.age"))[0]))
+	keys := must.Get(age.ParseIdentities(bytes.NewReader(must.Get(os.ReadFile(f.key())))))
+	plain := must.Get(io.ReadAll(must.Get(gzip.NewReader(must.Get(age.Decrypt(bytes.NewReader(sealed), keys...))))))
 	file := filepath.Join(t.TempDir(), "base.db")
 	check(t, os.WriteFile(file, plain, 0o600))
 
-	db := must(bbolt.Open(file, 0, &bbolt.Options{ReadOnly: true}))
+	db := must.Get(bbolt.Open(file, 0, &bbolt.Options{ReadOnly: true}))
 	defer db.Close()
 	var got []string
 	check(t, db.View(func(tx *bbolt.Tx) error {

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/core/archive/replay"
 	"github.com/musterhq/muster/core/archive/replay/replaytest"
 	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // twoTimelines returns an archive, the name of its older timeline, and the newer one's objects.
@@ -93,11 +94,11 @@ func TestStatusNamesAFailureUntilItsChainIsVerified(t *testing.T) {
 	h.Damage(segment.Name())
 	wantRun(t, h, "verify", true)
 	h.Base()
-	must(replay.Verify(t.Context(), h.Vault, replay.VerifyOptions{OnlyNewest: true}))
+	must.Get(replay.Verify(t.Context(), h.Vault, replay.VerifyOptions{OnlyNewest: true}))
 	wantRun(t, h, "status", false, "covered only newer backups", segment.Name())
 	h.Damage(segment.Name()) // this restores the byte
 	wantRun(t, h, "verify", false)
-	if out := must(read(t, h, "status")); strings.Contains(out, "FAILED") {
+	if out := must.Get(read(t, h, "status")); strings.Contains(out, "FAILED") {
 		t.Errorf("after the repair:\n%s", out)
 	}
 }
@@ -110,7 +111,7 @@ func TestADrillInTheSameArchiveIsNamed(t *testing.T) {
 	h.Timeline = drill
 	h.Base()
 	wantRun(t, h, "restore", false, "chose timeline "+drill, "use --timeline "+production)
-	if out := must(read(t, h, "status")); strings.Contains(out, "overlap") {
+	if out := must.Get(read(t, h, "status")); strings.Contains(out, "overlap") {
 		t.Errorf("while production is idle:\n%s", out)
 	}
 	h.Timeline = production

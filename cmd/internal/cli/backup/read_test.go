@@ -26,6 +26,7 @@ import (
 	"github.com/musterhq/muster/internal/base/moment"
 	"github.com/musterhq/muster/internal/files/vfs"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // execute runs `muster backup` and returns both of its output streams.
@@ -80,16 +81,22 @@ func TestEveryWayToRestoreAMomentGivesTheSameCluster(t *testing.T) {
 		}
 	}
 	at := moment.Format(h.Now)
-	wantText(t, must(read(t, h, append(member("a"), "restore")...)), "Reached revision 4 at "+at+", with 3 keys", "other members with --at "+at+" --timeline "+h.Timeline, "Restored into")
+	wantText(
+		t,
+		must.Get(read(t, h, append(member("a"), "restore")...)),
+		"Reached revision 4 at "+at+", with 3 keys",
+		"other members with --at "+at+" --timeline "+h.Timeline,
+		"Restored into",
+	)
 
 	// The archive grows before the other hosts restore.
 	h.Base()
 	h.Entry(replaytest.Put("d", "4"))
 	h.Segment()
-	must(read(t, h, append(member("b"), "restore", "--at", at)...))
+	must.Get(read(t, h, append(member("b"), "restore", "--at", at)...))
 	file := filepath.Join(dir, "snapshot.db")
-	must(read(t, h, "restore", "--at", "4", "--snapshot", file))
-	if mode := must(os.Stat(file)).Mode(); mode != 0o600 && runtime.GOOS != "windows" {
+	must.Get(read(t, h, "restore", "--at", "4", "--snapshot", file))
+	if mode := must.Get(os.Stat(file)).Mode(); mode != 0o600 && runtime.GOOS != "windows" {
 		t.Errorf("the snapshot has the mode %v", mode)
 	}
 	cmd := ctl.Command()
@@ -102,7 +109,7 @@ func TestEveryWayToRestoreAMomentGivesTheSameCluster(t *testing.T) {
 			t.Errorf("members a and %s have different cluster IDs", name)
 		}
 	}
-	if v := must(node.StoppedState(vfs.OS(), filepath.Join(dir, "b"))); v.KV.Keys() != 3 || len(v.Members) != 3 {
+	if v := must.Get(node.StoppedState(vfs.OS(), filepath.Join(dir, "b"))); v.KV.Keys() != 3 || len(v.Members) != 3 {
 		t.Errorf("restored %d keys and %d members", v.KV.Keys(), len(v.Members))
 	}
 }
@@ -120,10 +127,10 @@ func TestASnapshotPassesThroughAPipe(t *testing.T) {
 	to.SetOut(new(bytes.Buffer))
 	to.SetArgs([]string{"snapshot", "restore", "-", "--data-dir", filepath.Join(dir, "m")})
 	check(t, to.ExecuteContext(t.Context()))
-	if v := must(node.StoppedState(vfs.OS(), filepath.Join(dir, "m"))); v.KV.Keys() != 3 {
+	if v := must.Get(node.StoppedState(vfs.OS(), filepath.Join(dir, "m"))); v.KV.Keys() != 3 {
 		t.Errorf("restored %d keys, want 3", v.KV.Keys())
 	}
-	if entries := must(os.ReadDir(dir)); len(entries) != 1 {
+	if entries := must.Get(os.ReadDir(dir)); len(entries) != 1 {
 		t.Errorf("the restore left %v", entries)
 	}
 }
@@ -134,7 +141,9 @@ func TestRestoreAdvisesOnEnrollment(t *testing.T) {
 	h.Entry(machine.Command{Kind: machine.Enrollment, Body: trust.Encode()})
 	h.Segment()
 	dir := filepath.Join(t.TempDir(), "m")
-	wantText(t, must(read(t, h, "restore", "--data-dir", dir)), "revoked since then are valid again", "muster pki import FILE --data-dir "+dir)
+	wantText(t, must.Get(read(
+		t, h, "restore", "--data-dir", dir,
+	)), "revoked since then are valid again", "muster pki import FILE --data-dir "+dir)
 }
 
 func TestRestoreChecksItsTargetBeforeTheArchive(t *testing.T) {
@@ -156,7 +165,7 @@ func TestRestoreChecksItsTargetBeforeTheArchive(t *testing.T) {
 		_, err := execute(t.Context(), append(args, "restore", "--from", filepath.Join(dir, "no-archive"))...)
 		wantText(t, err, want)
 	}
-	if left := must(os.ReadDir(dir)); len(left) != 1 || string(must(os.ReadFile(file))) != "mine" {
+	if left := must.Get(os.ReadDir(dir)); len(left) != 1 || string(must.Get(os.ReadFile(file))) != "mine" {
 		t.Errorf("the directory now holds %v", left)
 	}
 }
@@ -175,7 +184,7 @@ func TestAnInterruptedRestoreLeavesNothing(t *testing.T) {
 		cmd.SetOut(cancelWriter(cancel))
 		cmd.SetArgs([]string{"restore", "--from", h.Dir, "--identity", h.KeyFile, target[0], filepath.Join(dir, target[1])})
 		wantText(t, cmd.ExecuteContext(ctx), "restore was interrupted")
-		if left := must(os.ReadDir(dir)); len(left) > 0 {
+		if left := must.Get(os.ReadDir(dir)); len(left) > 0 {
 			t.Errorf("%v left %v", target, left)
 		}
 	}
@@ -194,7 +203,7 @@ func TestStatusNeedsNoKeyAndShowsWhatVerifyFound(t *testing.T) {
 	_, err := execute(t.Context(), "verify", "--from", h.Dir)
 	wantText(t, err, "--identity")
 	wantText(t, status(), "Never verified")
-	wantText(t, must(read(t, h, "verify")), "Replayed 3 commands", "The archive is intact")
+	wantText(t, must.Get(read(t, h, "verify")), "Replayed 3 commands", "The archive is intact")
 	wantText(t, status(), "Last verified at")
 
 	h.Entry(replaytest.Put("d", ""), replaytest.Put("e", ""))
@@ -238,7 +247,9 @@ func TestLogShowsWhoChangedWhat(t *testing.T) {
 	t.Parallel()
 	f := unpack(t, fixtures+"/format-1.zip")
 	log := func(args ...string) string {
-		out := must(execute(t.Context(), append([]string{"log", "--from", f.archive(), "--identity", f.key()}, args...)...))
+		out := must.Get(execute(
+			t.Context(), append([]string{"log", "--from", f.archive(), "--identity", f.key()}, args...)...,
+		))
 		return regexp.MustCompile(`(?m)^\d+  \d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}(Z|[-+]\d\d:\d\d)  `).ReplaceAllString(out, "")
 	}
 	all := log()
@@ -266,7 +277,7 @@ func TestATimeFromTheLogSelectsItsChange(t *testing.T) {
 	h.Now = h.Now.Add(123456)
 	h.Entry(replaytest.Put("d", ""), replaytest.Put("e", ""))
 	h.Segment()
-	at := strings.Fields(must(read(t, h, "log", "--prefix", "d")))[1]
+	at := strings.Fields(must.Get(read(t, h, "log", "--prefix", "d")))[1]
 	wantRun(t, h, "restore --at "+at, false, "Reached revision 5 ")
 	wantRun(t, h, "log --until "+at, false, "put d")
 }

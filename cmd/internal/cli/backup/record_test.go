@@ -21,15 +21,16 @@ import (
 	"github.com/musterhq/muster/internal/base/moment"
 	"github.com/musterhq/muster/internal/test/compat"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
 // recordFixture adds a fixture during `make record-release`, from three members and a runner.
 func recordFixture(t *testing.T) {
-	binary, f := must(cluster.Build(t.TempDir())), fixture(t.TempDir())
+	binary, f := must.Get(cluster.Build(t.TempDir())), fixture(t.TempDir())
 	t.Setenv(cluster.BinaryEnv, binary)
 	key, recipient := replaytest.NewKey(t)
-	check(t, os.WriteFile(f.key(), must(os.ReadFile(key)), 0o600))
+	check(t, os.WriteFile(f.key(), must.Get(os.ReadFile(key)), 0o600))
 	access := []string{"--endpoints", cluster.Start(t, 3).Members[0].Client}
 	input := ""
 	ctl := func(args ...string) string {
@@ -59,7 +60,7 @@ func recordFixture(t *testing.T) {
 	ctl("user", "grant-role", "root", "root")
 	ctl("auth", "enable")
 	access = append(access, "--user", "root:test")
-	runner := must(program.Start(program.NewOutput(), "", nil, binary, slices.Concat(
+	runner := must.Get(program.Start(program.NewOutput(), "", nil, binary, slices.Concat(
 		[]string{"backup", "run", "--to", f.archive(), "--recipient", recipient, "--interval", "500ms", "--name", "fixture", "--data-dir", t.TempDir()}, access)...))
 	defer runner.Kill()
 	var base archive.Base
@@ -96,7 +97,7 @@ func recordFixture(t *testing.T) {
 		Users: strings.Fields(ctl("user", "list")), Roles: strings.Fields(ctl("role", "list")), Quotas: []string{"/app/"},
 	}
 	for _, line := range strings.Split(strings.TrimSpace(ctl("lease", "list")), "\n")[1:] {
-		want.Leases = append(want.Leases, must(strconv.ParseInt(line, 16, 64)))
+		want.Leases = append(want.Leases, must.Get(strconv.ParseInt(line, 16, 64)))
 	}
 	slices.Sort(want.Leases)
 	for rev := base.Revision; rev <= want.Last; rev++ {
@@ -107,7 +108,7 @@ func recordFixture(t *testing.T) {
 	await("the last segment", func() bool { res, err := newest(); return err == nil && res.View.KV.Rev() >= want.Last })
 	runner.Kill()
 
-	check(t, os.WriteFile(f.expected(), must(json.MarshalIndent(want, "", "\t")), 0o600))
+	check(t, os.WriteFile(f.expected(), must.Get(json.MarshalIndent(want, "", "\t")), 0o600))
 	var packed bytes.Buffer
 	z := zip.NewWriter(&packed)
 	check(t, z.AddFS(os.DirFS(string(f))))

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/core/archive/replay/replaytest"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 var restoreKeys = flag.Int("restore-keys", 10_000, "number of keys, and of commands, in BenchmarkRestore")
@@ -21,7 +22,7 @@ var restoreKeys = flag.Int("restore-keys", 10_000, "number of keys, and of comma
 // every key. Each command has its own entry, which is the slowest case.
 func BenchmarkRestore(b *testing.B) {
 	const limit = 30 * time.Second
-	binary, n, h := must(cluster.Build(b.TempDir())), *restoreKeys, replaytest.New(b)
+	binary, n, h := must.Get(cluster.Build(b.TempDir())), *restoreKeys, replaytest.New(b)
 	put := func(i int) machine.Command {
 		return replaytest.Put(fmt.Sprintf("/bench/%09d", i), rand.Text()+rand.Text()+rand.Text()+rand.Text())
 	}

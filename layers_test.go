@@ -50,6 +50,7 @@ var trees = []rule{
 	{"load", "dnsserver/mmsg", "load generators measure from outside"},
 	{"cmd/internal/fleet", libraries + " cmd load testutil", "the fleet benchmark is not shipped"},
 	{"cmd", libraries + " diagnosis load", "programs may use every library"},
+	{"testutil/must testutil/poll", "", "the tests of every package may import these"},
 	{"testutil", libraries, "test helpers may use every library"},
 	{"test", "", "system tests have no shipped code"},
 	{". internal", "", "these packages only document the others"},
@@ -129,7 +130,7 @@ var layers = []rule{
 	{"internal/testutil/program internal/testutil/prereq", "internal/testutil/prereq", "they only run processes"},
 	{
 		"sdk/mustertest internal/testutil/cluster",
-		"sdk internal/testutil/cluster internal/testutil/prereq internal/testutil/program",
+		"sdk internal/testutil/cluster internal/testutil/poll internal/testutil/prereq internal/testutil/program",
 		"they start the real binary and link none of it",
 	},
 	{"recipes/internal/recipetest", "sdk sdk/mustertest internal/testutil/prereq", "only tests import it"},

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // shiftClock puts m's clock ahead by d, and waits until the other members have outvoted it.
@@ -37,7 +38,7 @@ func TestTokensExpireByTheMajorityOfTheClocks(t *testing.T) {
 
 	valid := leader.token(enroll.Agent, "", 2)
 	request := enroll.TokenRequest{Kind: enroll.Agent, Uses: 1, TTL: time.Millisecond}
-	expired := must(enroll.ParseToken(admin(leader, enrolladmin.TokenCreate, request).Token))
+	expired := must.Get(enroll.ParseToken(admin(leader, enrolladmin.TokenCreate, request).Token))
 	for _, m := range c.members {
 		m.ahead.Store(int64(time.Minute))
 	}
@@ -56,10 +57,10 @@ func TestTokensExpireByTheMajorityOfTheClocks(t *testing.T) {
 		if left.Round(time.Hour) != time.Hour {
 			t.Errorf("%s leader: a token for an hour lasts %v", name, left)
 		}
-		if r := leader.send(must(newKey()), redeeming(valid, name)); r.Refusal != nil {
+		if r := leader.send(must.Get(newKey()), redeeming(valid, name)); r.Refusal != nil {
 			t.Errorf("%s leader: a valid token is refused: %v", name, r.Refusal)
 		}
-		if r := leader.send(must(newKey()), redeeming(expired, "late")); codeIn(r) != enroll.TokenExpired {
+		if r := leader.send(must.Get(newKey()), redeeming(expired, "late")); codeIn(r) != enroll.TokenExpired {
 			t.Errorf("%s leader: an expired token got %v", name, r.Refusal)
 		}
 	}
@@ -81,20 +82,20 @@ func TestCertificatesAreDatedByTheMajorityOfTheClocks(t *testing.T) {
 	}
 
 	m.shiftClock(-8 * time.Hour)
-	cert := must(x509.ParseCertificate(must(h.Renew(soon(t))).Certificate))
+	cert := must.Get(x509.ParseCertificate(must.Get(h.Renew(soon(t))).Certificate))
 	want("a slow member's certificate starts", cert.NotBefore, -time.Hour)
 	want("a slow member's certificate ends", cert.NotAfter, lifetime+8*time.Hour)
 
 	m.shiftClock(8 * time.Hour)
-	cert = must(x509.ParseCertificate(must(h.Renew(soon(t))).Certificate))
+	cert = must.Get(x509.ParseCertificate(must.Get(h.Renew(soon(t))).Certificate))
 	want("a fast member's certificate starts", cert.NotBefore, -9*time.Hour)
 	want("a fast member's certificate ends", cert.NotAfter, lifetime-8*time.Hour)
 
-	must(m.refreshCertificates())
+	must.Get(m.refreshCertificates())
 	_, files := keyring.MemberFiles(m.keyDir())
-	want("a fast member's own certificate starts", must(pki.Open(files)).Leaf().NotBefore, -9*time.Hour)
+	want("a fast member's own certificate starts", must.Get(pki.Open(files)).Leaf().NotBefore, -9*time.Hour)
 
-	ca := must(x509.ParseCertificate(c.advanceTo(enroll.Trusting).Trust.Other.Client))
+	ca := must.Get(x509.ParseCertificate(c.advanceTo(enroll.Trusting).Trust.Other.Client))
 	want("a fast member's CA starts", ca.NotBefore, -8*time.Hour)
 }
 
@@ -103,7 +104,7 @@ func TestASlowMemberThatKnowsOnlyAQuorumsClocksRefusesAnExpiredToken(t *testing.
 	c := newCluster(t, 3)
 	slow, right := c.members[0], c.members[1]
 	request := enroll.TokenRequest{Kind: enroll.Agent, Uses: 1, TTL: time.Millisecond}
-	expired := must(enroll.ParseToken(admin(right, enrolladmin.TokenCreate, request).Token))
+	expired := must.Get(enroll.ParseToken(admin(right, enrolladmin.TokenCreate, request).Token))
 	valid := right.token(enroll.Agent, "", 1)
 
 	c.members[2].stop()
@@ -118,10 +119,10 @@ func TestASlowMemberThatKnowsOnlyAQuorumsClocksRefusesAnExpiredToken(t *testing.
 		return errors.Join(errors.New("the slow member does not lead"), transferred)
 	})
 
-	if r := slow.send(must(newKey()), redeeming(expired, "late")); codeIn(r) != enroll.TokenExpired {
+	if r := slow.send(must.Get(newKey()), redeeming(expired, "late")); codeIn(r) != enroll.TokenExpired {
 		t.Errorf("an expired token got %v", r.Refusal)
 	}
-	if r := slow.send(must(newKey()), redeeming(valid, "punctual")); r.Refusal != nil {
+	if r := slow.send(must.Get(newKey()), redeeming(valid, "punctual")); r.Refusal != nil {
 		t.Errorf("a valid token is refused: %v", r.Refusal)
 	}
 }

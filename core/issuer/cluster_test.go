@@ -32,6 +32,8 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
+	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/poll"
 )
 
 const patience = time.Minute
@@ -39,13 +41,6 @@ const patience = time.Minute
 func TestMain(m *testing.M) {
 	flag.Set("test.parallel", "8") // the tests mostly wait for elections and timers
 	m.Run()
-}
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
 }
 
 func check(t *testing.T, err error) {
@@ -64,13 +59,7 @@ func soon(t *testing.T) context.Context {
 // eventually calls f until it succeeds.
 func eventually(t *testing.T, f func() error) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; <-time.After(10 * time.Millisecond) {
-		if err := f(); err == nil {
-			return
-		} else if time.Now().After(deadline) {
-			t.Fatal(err)
-		}
-	}
+	must.Do(t, poll.Every(patience, 10*time.Millisecond, f))
 }
 
 // A cluster is a set of real nodes with issuers. Their peer URLs have the form https://NAME:1, and
@@ -127,9 +116,9 @@ func newCluster(t *testing.T, n int) *cluster {
 func (c *cluster) create(n int) *cluster {
 	t := c.t
 	t.Helper()
-	keys := must(keyring.Create(t.TempDir())).Export()
+	keys := must.Get(keyring.Create(t.TempDir())).Export()
 	for range n {
-		must(keyring.Install(c.add().keyDir(), keys))
+		must.Get(keyring.Install(c.add().keyDir(), keys))
 	}
 	c.start()
 	c.enableAuth()
@@ -153,7 +142,9 @@ func manualFiles(t *testing.T, ca *pki.Authority) *pki.Config {
 	dir := t.TempDir()
 	files := &pki.Config{Cert: dir + "/peer.crt", Key: dir + "/peer.key", CA: dir + "/ca.crt"}
 	check(t, ca.Save(files.CA, dir+"/ca.key"))
-	check(t, must(ca.Issue(pki.Request{CommonName: "peer", Hosts: []string{"127.0.0.1"}, Valid: time.Hour})).Save(files.Cert, files.Key))
+	check(t, must.Get(ca.Issue(pki.Request{
+		CommonName: "peer", Hosts: []string{"127.0.0.1"}, Valid: time.Hour,
+	})).Save(files.Cert, files.Key))
 	return files
 }
 
@@ -186,7 +177,7 @@ func (c *cluster) enableAuth() {
 		{AuthUserGrantRole: &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}},
 		{AuthEnable: &pb.AuthEnableRequest{}},
 	} {
-		_, err := c.members[0].node.Propose(soon(c.t), machine.AuthChange, must(proto.Marshal(r)), "", 0)
+		_, err := c.members[0].node.Propose(soon(c.t), machine.AuthChange, must.Get(proto.Marshal(r)), "", 0)
 		check(c.t, err)
 	}
 	for _, m := range c.members { // a connection reads its member's view
@@ -265,12 +256,12 @@ func (m *member) start(join bool) {
 	hosts := []string{"127.0.0.1"}
 	files := m.c.manual
 	if files == nil {
-		check(t, must(keyring.Open(m.keyDir())).IssueMember(m.name, hosts))
+		check(t, must.Get(keyring.Open(m.keyDir())).IssueMember(m.name, hosts))
 		_, managed := keyring.MemberFiles(m.keyDir())
 		files = &managed
 	}
-	id := must(pki.Open(*files))
-	peers, clients := must(net.Listen("tcp", "127.0.0.1:0")), must(net.Listen("tcp", "127.0.0.1:0"))
+	id := must.Get(pki.Open(*files))
+	peers, clients := must.Get(net.Listen("tcp", "127.0.0.1:0")), must.Get(net.Listen("tcp", "127.0.0.1:0"))
 	m.c.peers.Store(m.peerURLs()[0], peers.Addr().String())
 	m.address = clients.Addr().String()
 	dial := func(ctx context.Context, url string) (net.Conn, error) {
@@ -304,7 +295,7 @@ func (m *member) start(join bool) {
 	if m.tune != nil {
 		m.tune(&cfg)
 	}
-	i := must(New(cfg))
+	i := must.Get(New(cfg))
 	answering.Store(i)
 	m.Issuer = i
 	i.Register(m)
@@ -381,7 +372,9 @@ func admin[Req, Resp any](m *member, method enrolladmin.Method[Req, Resp], req R
 
 func (m *member) token(kind enroll.Kind, name string, uses int) enroll.Token {
 	m.c.t.Helper()
-	return must(enroll.ParseToken(admin(m, enrolladmin.TokenCreate, enroll.TokenRequest{Kind: kind, Name: name, Uses: uses, TTL: time.Hour}).Token))
+	return must.Get(enroll.ParseToken(admin(m, enrolladmin.TokenCreate, enroll.TokenRequest{
+		Kind: kind, Name: name, Uses: uses, TTL: time.Hour,
+	}).Token))
 }
 
 // A host is an enrolled agent.
@@ -393,7 +386,9 @@ type host struct {
 func (m *member) enrollHost(name string) *host {
 	t := m.c.t
 	t.Helper()
-	h := &host{exchange.Machine{Kind: enroll.Agent, Name: name, Key: must(newKey()), Addresses: []string{m.address}}, t}
+	h := &host{
+		exchange.Machine{Kind: enroll.Agent, Name: name, Key: must.Get(newKey()), Addresses: []string{m.address}}, t,
+	}
 	r, err := exchange.Enroll(soon(t), m.token(enroll.Agent, "", 1), h.Key, name, nil)
 	check(t, err)
 	h.store(r)
@@ -425,10 +420,10 @@ func (h *host) renew() {
 func (m *member) enrollMember(token enroll.Token) (key crypto.Signer) {
 	t := m.c.t
 	t.Helper()
-	key = must(keyring.MemberKey(m.keyDir()))
+	key = must.Get(keyring.MemberKey(m.keyDir()))
 	r, err := exchange.Enroll(soon(t), token, key, m.name, nil)
 	check(t, err)
-	must(keyring.Install(m.keyDir(), enroll.Keyring{Trust: r.Member.Trust, Keys: r.Member.Keys}))
+	must.Get(keyring.Install(m.keyDir(), enroll.Keyring{Trust: r.Member.Trust, Keys: r.Member.Keys}))
 	return key
 }
 

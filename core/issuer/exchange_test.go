@@ -26,6 +26,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // send makes one request, with a certificate that claims to be root's.
@@ -34,17 +35,19 @@ func (m *member) send(key crypto.Signer, request any) (r enroll.Response) {
 	t.Helper()
 	line, raw := request.(string)
 	if !raw {
-		line = string(must(json.Marshal(request)))
+		line = string(must.Get(json.Marshal(request)))
 	}
 	claim := &x509.Certificate{DNSNames: []string{"m1"}, IsCA: true, BasicConstraintsValid: true}
 	claim.Subject.CommonName = "root"
 	conn, err := tls.Dial("tcp", m.address, &tls.Config{
 		InsecureSkipVerify: true, NextProtos: []string{enroll.Protocol},
-		Certificates: []tls.Certificate{{Certificate: [][]byte{must(x509.CreateCertificate(rand.Reader, claim, claim, key.Public(), key))}, PrivateKey: key}},
+		Certificates: []tls.Certificate{{Certificate: [][]byte{
+			must.Get(x509.CreateCertificate(rand.Reader, claim, claim, key.Public(), key)),
+		}, PrivateKey: key}},
 	})
 	check(t, err)
 	defer conn.Close()
-	must(conn.Write([]byte(line + "\n")))
+	must.Get(conn.Write([]byte(line + "\n")))
 	check(t, json.NewDecoder(conn).Decode(&r))
 	return r
 }
@@ -63,9 +66,9 @@ func codeIn(r enroll.Response) enroll.Code {
 func TestTheMemberChoosesWhatACertificateSays(t *testing.T) {
 	t.Parallel()
 	m := newCluster(t, 1).members[0]
-	key, token, revision := must(newKey()), m.token(enroll.Agent, "", 1), m.node.View().Auth.Revision
+	key, token, revision := must.Get(newKey()), m.token(enroll.Agent, "", 1), m.node.View().Auth.Revision
 	r := m.send(key, redeeming(token, "root"))
-	cert := must(exchange.Check(&r, enroll.Agent, key.Public())).Certificate
+	cert := must.Get(exchange.Check(&r, enroll.Agent, key.Public())).Certificate
 	if cert.Subject.CommonName != "agent:root" || cert.IsCA || len(cert.DNSNames)+len(cert.IPAddresses) > 0 ||
 		!slices.Equal(cert.ExtKeyUsage, []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}) {
 		t.Errorf("got a certificate for %s, names %v, usages %v", cert.Subject, cert.DNSNames, cert.ExtKeyUsage)
@@ -89,14 +92,16 @@ func TestRefusalsAreClearAndLeaveNoLogEntry(t *testing.T) {
 	t.Parallel()
 	m := newCluster(t, 1).members[0]
 	spent, revoked, valid := m.token(enroll.Agent, "", 1), m.token(enroll.Agent, "", 1), m.token(enroll.Agent, "", 1)
-	expired := must(enroll.ParseToken(admin(m, enrolladmin.TokenCreate, enroll.TokenRequest{Kind: enroll.Agent, Uses: 1, TTL: 1}).Token))
-	m.send(must(newKey()), redeeming(spent, "taken"))
+	expired := must.Get(enroll.ParseToken(
+		admin(m, enrolladmin.TokenCreate, enroll.TokenRequest{Kind: enroll.Agent, Uses: 1, TTL: 1}).Token,
+	))
+	m.send(must.Get(newKey()), redeeming(spent, "taken"))
 	admin(m, enrolladmin.TokenRevoke, revoked.ID)
 	gone := m.enrollHost("gone")
 	admin(m, enrolladmin.IdentityRevoke, "agent:gone")
 	wrong, asMember := valid, valid
 	wrong.Secret, asMember.Kind = spent.Secret, enroll.Member
-	fresh := must(newKey())
+	fresh := must.Get(newKey())
 
 	// A member learns the time from the log, so the first use of an expired token may add an entry.
 	eventually(t, func() error {
@@ -111,14 +116,16 @@ func TestRefusalsAreClearAndLeaveNoLogEntry(t *testing.T) {
 		request any
 		want    enroll.Code
 	}{
-		"spent":           {fresh, redeeming(spent, "h"), enroll.TokenSpent},
-		"expired":         {fresh, redeeming(expired, "h"), enroll.TokenExpired},
-		"revoked":         {fresh, redeeming(revoked, "h"), enroll.TokenRevoked},
-		"wrong secret":    {fresh, redeeming(wrong, "h"), enroll.TokenUnknown},
-		"other kind":      {fresh, redeeming(asMember, "h"), enroll.TokenMismatch},
-		"taken name":      {fresh, redeeming(valid, "taken"), enroll.NameTaken},
-		"bad name":        {fresh, redeeming(valid, "a\nb"), enroll.Malformed},
-		"other curve":     {must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader)), redeeming(valid, "h"), enroll.Malformed},
+		"spent":        {fresh, redeeming(spent, "h"), enroll.TokenSpent},
+		"expired":      {fresh, redeeming(expired, "h"), enroll.TokenExpired},
+		"revoked":      {fresh, redeeming(revoked, "h"), enroll.TokenRevoked},
+		"wrong secret": {fresh, redeeming(wrong, "h"), enroll.TokenUnknown},
+		"other kind":   {fresh, redeeming(asMember, "h"), enroll.TokenMismatch},
+		"taken name":   {fresh, redeeming(valid, "taken"), enroll.NameTaken},
+		"bad name":     {fresh, redeeming(valid, "a\nb"), enroll.Malformed},
+		"other curve": {
+			must.Get(ecdsa.GenerateKey(elliptic.P384(), rand.Reader)), redeeming(valid, "h"), enroll.Malformed,
+		},
 		"unknown renewal": {fresh, enroll.Request{Kind: enroll.Agent, Name: "taken"}, enroll.IdentityUnknown},
 		"revoked renewal": {gone.Key, enroll.Request{Kind: enroll.Agent, Name: "gone"}, enroll.IdentityRevoked},
 		"member renewal":  {fresh, enroll.Request{Kind: enroll.Member, Name: "m1"}, enroll.Malformed},
@@ -150,7 +157,7 @@ func TestRefusalsAreClearAndLeaveNoLogEntry(t *testing.T) {
 func TestFailuresDoNotLockOutHostsAtTheSameAddress(t *testing.T) {
 	t.Parallel()
 	m := newCluster(t, 1).members[0]
-	token, key := m.token(enroll.Agent, "", 1), must(newKey())
+	token, key := m.token(enroll.Agent, "", 1), must.Get(newKey())
 	for m.limits.failures.take("127.0.0.1", failureInterval, time.Now().Add(time.Hour)) { // an hour's worth
 	}
 	wrong := token
@@ -241,7 +248,7 @@ func TestAThousandHostsEnrollAtOnceBesideOtherWrites(t *testing.T) {
 	var enrolling, writing sync.WaitGroup
 	for n := range hosts {
 		enrolling.Go(func() {
-			if _, err := exchange.Enroll(soon(t), token, must(newKey()), fmt.Sprintf("h%04d", n), nil); err != nil {
+			if _, err := exchange.Enroll(soon(t), token, must.Get(newKey()), fmt.Sprintf("h%04d", n), nil); err != nil {
 				t.Error(err)
 			}
 		})
@@ -249,7 +256,10 @@ func TestAThousandHostsEnrollAtOnceBesideOtherWrites(t *testing.T) {
 	done, revision := make(chan struct{}), m.node.View().Auth.Revision
 	writing.Go(func() {
 		for {
-			if _, err := m.node.Propose(soon(t), machine.Put, must(proto.Marshal(&pb.PutRequest{Key: []byte("k")})), "root", revision); err != nil {
+			_, err := m.node.Propose(
+				soon(t), machine.Put, must.Get(proto.Marshal(&pb.PutRequest{Key: []byte("k")})), "root", revision,
+			)
+			if err != nil {
 				t.Errorf("a write failed: %v", err)
 			}
 			select {

@@ -7,6 +7,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func TestResetReplacesTheCAsAndRevokesEverything(t *testing.T) {
@@ -18,12 +19,12 @@ func TestResetReplacesTheCAsAndRevokesEverything(t *testing.T) {
 	m.stop()
 	m2.stop()
 
-	keys := must(keyring.NewReplacement(m.keyDir(), &oldKeys.Trust))
-	if kept := must(keyring.Reset(m.keyDir(), keys)); kept == "" {
+	keys := must.Get(keyring.NewReplacement(m.keyDir(), &oldKeys.Trust))
+	if kept := must.Get(keyring.Reset(m.keyDir(), keys)); kept == "" {
 		t.Error("the old keys were not kept")
 	}
-	must(keyring.Install(m2.keyDir(), keys))
-	if isRelated(must(keyring.Open(m.keyDir())), m.node.View()) {
+	must.Get(keyring.Install(m2.keyDir(), keys))
+	if isRelated(must.Get(keyring.Open(m.keyDir())), m.node.View()) {
 		t.Error("the new keys would serve the old identities until the reset is replicated")
 	}
 	c.start()
@@ -41,7 +42,7 @@ func TestResetReplacesTheCAsAndRevokesEverything(t *testing.T) {
 	if _, err := h.Renew(soon(t)); refusalCode(err) != enroll.IdentityRevoked {
 		t.Errorf("renewing an old identity: %v", err)
 	}
-	must(exchange.Enroll(soon(t), m.token(enroll.Agent, "", 1), must(newKey()), "h", nil))
+	must.Get(exchange.Enroll(soon(t), m.token(enroll.Agent, "", 1), must.Get(newKey()), "h", nil))
 
 	// A later rotation is no reset, and the old keys never come back.
 	s = c.advanceTo(enroll.Steady)
@@ -51,7 +52,8 @@ func TestResetReplacesTheCAsAndRevokesEverything(t *testing.T) {
 	if keyring.Compare(&s.Trust, &oldKeys.Trust) != keyring.Later || keyring.Compare(&oldKeys.Trust, &s.Trust) != keyring.NotLater {
 		t.Error("the rotated CAs are not later than those from before the reset")
 	}
-	if foreign := must(keyring.Create(t.TempDir())).Trust(); keyring.Compare(&s.Trust, &foreign) != keyring.Unrelated {
+	foreign := must.Get(keyring.Create(t.TempDir())).Trust()
+	if keyring.Compare(&s.Trust, &foreign) != keyring.Unrelated {
 		t.Error("the new CAs would replace those of another cluster")
 	}
 }

@@ -22,11 +22,12 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func (m *member) serverCertificate() *x509.Certificate {
 	files, _ := keyring.MemberFiles(m.keyDir())
-	return must(pki.Open(files)).Leaf()
+	return must.Get(pki.Open(files)).Leaf()
 }
 
 func (m *member) snapshot() []byte {
@@ -46,7 +47,9 @@ func TestRotationWaitsForHostsAndLetsTheSkippedReturn(t *testing.T) {
 	s := c.advanceTo(enroll.Trusting)
 	keys := admin(m, enrolladmin.TrustExport, enroll.Empty{}).Keys
 	awake.renew()
-	if s = must(m.advance(enroll.AdvanceRequest{Generation: s.Trust.Generation})); s.Trust.Phase != enroll.Trusting ||
+	if s = must.Get(m.advance(enroll.AdvanceRequest{
+		Generation: s.Trust.Generation,
+	})); s.Trust.Phase != enroll.Trusting ||
 		s.LaggingTotal != 1 || lagging(s, "agent:asleep") == "" || s.Trust.Exported == 0 {
 		t.Fatalf("with a lagging host, the phase is %q, the export time %d, and these lag: %+v", s.Trust.Phase, s.Trust.Exported, s.Lagging)
 	}
@@ -58,10 +61,11 @@ func TestRotationWaitsForHostsAndLetsTheSkippedReturn(t *testing.T) {
 	c.advanceTo(enroll.Steady)
 
 	s = c.settle()
-	ca := must(x509.ParseCertificate(s.Trust.Current.Client))
+	ca := must.Get(x509.ParseCertificate(s.Trust.Current.Client))
 	for _, m := range c.members {
 		check(t, m.serverCertificate().CheckSignatureFrom(ca))
-		if held := must(keyring.Open(m.keyDir())).Export().Keys; len(held) != 2 || hasKeysOf(old.Trust.Current, m.heldKeys()) {
+		if held := must.Get(keyring.Open(m.keyDir())).Export().Keys; len(held) != 2 ||
+			hasKeysOf(old.Trust.Current, m.heldKeys()) {
 			t.Errorf("%s still has retired keys", m.name)
 		}
 		keys = append(keys, m.heldKeys()...)
@@ -71,7 +75,7 @@ func TestRotationWaitsForHostsAndLetsTheSkippedReturn(t *testing.T) {
 	if !slices.Equal(asleep.Pins, []enroll.Digest{enroll.KeyOf(ca)}) {
 		t.Errorf("the returned host trusts %v", asleep.Pins)
 	}
-	must(exchange.Enroll(soon(t), early, must(newKey()), "late", nil))
+	must.Get(exchange.Enroll(soon(t), early, must.Get(newKey()), "late", nil))
 	c.members[2].restart()
 	c.settle()
 	checkKeysAreOnlyInKeyrings(t, m, keys)
@@ -233,7 +237,7 @@ func TestMemberThatEnrollsDuringARotationHoldsItUpUntilItJoins(t *testing.T) {
 	m2.enrollMember(token)
 	key := absent.enrollMember(token)
 	check(t, m.sync(soon(t)))
-	s = must(m.advance(enroll.AdvanceRequest{Generation: s.Trust.Generation, SkipLagging: true}))
+	s = must.Get(m.advance(enroll.AdvanceRequest{Generation: s.Trust.Generation, SkipLagging: true}))
 	if s.Trust.Phase != enroll.Trusting || !strings.Contains(lagging(s, "member:m2"), "not joined") || len(s.Exposed) > 0 {
 		t.Fatalf("the phase is %q, %v are exposed, and these lag: %+v", s.Trust.Phase, s.Exposed, s.Lagging)
 	}

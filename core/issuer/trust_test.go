@@ -26,6 +26,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func wantStatus(t *testing.T, err error, code codes.Code, text string) {
@@ -37,24 +38,28 @@ func wantStatus(t *testing.T, err error, code codes.Code, text string) {
 
 // intermediate returns a CA with an RSA key, signed by root.
 func intermediate(root *x509.Certificate, rootKey any, usages ...x509.ExtKeyUsage) *pki.Authority {
-	key := must(rsa.GenerateKey(rand.Reader, 1024)) // small, to be fast
-	der := must(x509.CreateCertificate(rand.Reader, &x509.Certificate{
+	key := must.Get(rsa.GenerateKey(rand.Reader, 1024)) // small, to be fast
+	der := must.Get(x509.CreateCertificate(rand.Reader, &x509.Certificate{
 		Subject: pkix.Name{CommonName: "intermediate"}, NotAfter: time.Now().Add(24 * time.Hour),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign, ExtKeyUsage: usages,
 	}, root, key.Public(), rootKey))
-	return must(pki.ParseAuthority(der, must(x509.MarshalPKCS8PrivateKey(key))))
+	return must.Get(pki.ParseAuthority(der, must.Get(x509.MarshalPKCS8PrivateKey(key))))
 }
 
 func adopting(ca *pki.Authority) enroll.AdoptRequest {
-	return enroll.AdoptRequest{Authority: enroll.Authority{Client: ca.Certificate().Raw, Peer: ca.Certificate().Raw}, Keys: [][]byte{must(ca.MarshalKey())}}
+	return enroll.AdoptRequest{Authority: enroll.Authority{
+		Client: ca.Certificate().Raw, Peer: ca.Certificate().Raw,
+	}, Keys: [][]byte{must.Get(ca.MarshalKey())}}
 }
 
 func TestClusterAdoptsAnIntermediateAndRotatesAwayFromIt(t *testing.T) {
 	t.Parallel()
-	rootKey := must(newKey())
+	rootKey := must.Get(newKey())
 	root := &x509.Certificate{Subject: pkix.Name{CommonName: "outside"}, NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true}
-	root = must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, root, root, rootKey.Public(), rootKey))))
-	ca, other := intermediate(root, rootKey), must(pki.NewAuthority("other", time.Hour))
+	root = must.Get(x509.ParseCertificate(
+		must.Get(x509.CreateCertificate(rand.Reader, root, root, rootKey.Public(), rootKey)),
+	))
+	ca, other := intermediate(root, rootKey), must.Get(pki.NewAuthority("other", time.Hour))
 	c := newManualCluster(t, 2, ca)
 	m, m2 := c.members[0], c.members[1]
 
@@ -82,7 +87,8 @@ func TestClusterAdoptsAnIntermediateAndRotatesAwayFromIt(t *testing.T) {
 	s := c.settle()
 	h := m.enrollHost("h")
 	files, _ := keyring.MemberFiles(m2.keyDir())
-	if chain := must(tls.LoadX509KeyPair(files.Cert, files.Key)).Certificate; len(chain) != 2 || !bytes.Equal(chain[1], ca.Certificate().Raw) {
+	if chain := must.Get(tls.LoadX509KeyPair(files.Cert, files.Key)).Certificate; len(chain) != 2 ||
+		!bytes.Equal(chain[1], ca.Certificate().Raw) {
 		t.Errorf("the member's chain has %d certificates, want its own and the intermediate", len(chain))
 	}
 
@@ -95,7 +101,9 @@ func TestClusterAdoptsAnIntermediateAndRotatesAwayFromIt(t *testing.T) {
 		}
 		return err
 	})
-	manual := must(ca.Sign(pki.Leaf{Subject: pkix.Name{CommonName: "billing"}, Key: rootKey.Public(), Valid: time.Hour}))
+	manual := must.Get(ca.Sign(pki.Leaf{
+		Subject: pkix.Name{CommonName: "billing"}, Key: rootKey.Public(), Valid: time.Hour,
+	}))
 	enrolled := m.serverCertificate()
 	var closed atomic.Bool
 	c.manual, m2.tune = nil, func(cfg *Config) {
@@ -116,25 +124,26 @@ func TestClusterAdoptsAnIntermediateAndRotatesAwayFromIt(t *testing.T) {
 	c.advanceTo(enroll.Trusting)
 	h.Addresses = []string{m.address}
 	h.renew()
-	s = must(m.advance(enroll.AdvanceRequest{Generation: h.Generation}))
+	s = must.Get(m.advance(enroll.AdvanceRequest{Generation: h.Generation}))
 	if s.Trust.Phase != enroll.Trusting || s.LaggingTotal != 1 || !strings.Contains(lagging(s, "billing"), "give it the new CA") {
 		t.Fatalf("with a manual client, the phase is %q, and these lag: %+v", s.Trust.Phase, s.Lagging)
 	}
 	c.advanceTo(enroll.Issuing)
 	h.renew()
 	next := enroll.AdvanceRequest{Generation: h.Generation}
-	if s = must(m.advance(next)); s.Trust.Phase != enroll.Issuing || s.LaggingTotal != 1 || lagging(s, "billing") == "" {
+	if s = must.Get(m.advance(next)); s.Trust.Phase != enroll.Issuing || s.LaggingTotal != 1 ||
+		lagging(s, "billing") == "" {
 		t.Fatalf("with a manual client, the phase is %q, and these lag: %+v", s.Trust.Phase, s.Lagging)
 	}
 	closed.Store(true)
-	if s = must(m.advance(next)); s.Trust.Phase != enroll.Steady {
+	if s = must.Get(m.advance(next)); s.Trust.Phase != enroll.Steady {
 		t.Errorf("without it, these lag: %+v", s.Lagging)
 	}
 }
 
 func TestAdoptionWaitsForTheLastUpgrade(t *testing.T) {
 	t.Parallel()
-	ca := must(pki.NewAuthority("manual", time.Hour))
+	ca := must.Get(pki.NewAuthority("manual", time.Hour))
 	c := &cluster{t: t, manual: manualFiles(t, ca)}
 	m, old := c.add(), c.add()
 	old.speaks = machine.EnrollmentSince - 1
@@ -160,9 +169,11 @@ func restored(t *testing.T, snapshot []byte, keys *enroll.Keyring) *cluster {
 	c := &cluster{t: t}
 	m, file := c.add(), t.TempDir()+"/snapshot"
 	check(t, os.WriteFile(file, snapshot, 0o600))
-	must(restore.Snapshot(soon(t), restore.Config{Dir: m.dataDir, Name: m.name, InitialCluster: c.initial(), SegmentBytes: 1 << 20}, file, restore.Options{}))
+	must.Get(restore.Snapshot(soon(t), restore.Config{
+		Dir: m.dataDir, Name: m.name, InitialCluster: c.initial(), SegmentBytes: 1 << 20,
+	}, file, restore.Options{}))
 	if keys != nil {
-		must(keyring.Install(m.keyDir(), *keys))
+		must.Get(keyring.Install(m.keyDir(), *keys))
 	} else {
 		c.manual = &pki.Config{Auto: true}
 	}
@@ -189,17 +200,20 @@ func TestRestoreUsesTheLaterKeysAndDeletesNone(t *testing.T) {
 		h.renew()
 	})
 	t.Run("no trust in the snapshot", func(t *testing.T) {
-		before := newManualCluster(t, 1, must(pki.NewAuthority("manual", time.Hour)))
+		before := newManualCluster(t, 1, must.Get(pki.NewAuthority("manual", time.Hour)))
 		if s := restored(t, before.members[0].snapshot(), &newKeys).settle(); s.Trust.Generation != newKeys.Trust.Generation {
 			t.Errorf("the cluster is at generation %d", s.Trust.Generation)
 		}
 	})
-	for name, keys := range map[string]*enroll.Keyring{"no keys": nil, "earlier keys": &oldKeys, "foreign keys": new(must(keyring.Create(t.TempDir())).Export())} {
+	for name, keys := range map[string]*enroll.Keyring{
+		"no keys": nil, "earlier keys": &oldKeys, "foreign keys": new(must.Get(keyring.Create(t.TempDir())).Export()),
+	} {
 		t.Run(name, func(t *testing.T) {
 			c := restored(t, newSnapshot, keys)
 			m := c.members[0]
 			eventually(t, func() error {
-				if s := must(m.Status(soon(t))); !errors.Is(m.Problem(), ErrKeysMissing) || !strings.Contains(lagging(s, "member:m1"), "muster pki import") {
+				if s := must.Get(m.Status(soon(t))); !errors.Is(m.Problem(), ErrKeysMissing) ||
+					!strings.Contains(lagging(s, "member:m1"), "muster pki import") {
 					return fmt.Errorf("these lag: %+v", s.Lagging)
 				}
 				return nil
@@ -209,11 +223,11 @@ func TestRestoreUsesTheLaterKeysAndDeletesNone(t *testing.T) {
 			_, err = try(m, enrolladmin.TokenCreate, enroll.TokenRequest{Kind: enroll.Agent, Uses: 1, TTL: time.Hour})
 			wantStatus(t, err, codes.Unavailable, "muster pki reset")
 			m.stop()
-			if keys != nil && !hasKeysOf(keys.Trust.Current, must(keyring.Open(m.keyDir())).Export().Keys) {
+			if keys != nil && !hasKeysOf(keys.Trust.Current, must.Get(keyring.Open(m.keyDir())).Export().Keys) {
 				t.Error("the member deleted its keys")
 			}
 			check(t, os.RemoveAll(m.keyDir()))
-			must(keyring.Install(m.keyDir(), newKeys))
+			must.Get(keyring.Install(m.keyDir(), newKeys))
 			m.start(false)
 			c.settle()
 		})
@@ -241,7 +255,7 @@ func TestAdministration(t *testing.T) {
 	if !slices.Equal(token.Addresses, []string{m2.address, m.address}) {
 		t.Errorf("the token has the addresses %v, want %s first", token.Addresses, m2.address)
 	}
-	must(exchange.Enroll(soon(t), token, must(newKey()), "h", nil))
+	must.Get(exchange.Enroll(soon(t), token, must.Get(newKey()), "h", nil))
 	if grants := admin(m, enrolladmin.TokenList, enroll.Empty{}); len(grants) != 1 || grants[0].Used != 1 || grants[0].Secret != "" || grants[0].By != "root" {
 		t.Errorf("the list is %+v", grants)
 	}
@@ -264,11 +278,11 @@ func TestAdministration(t *testing.T) {
 		t.Errorf("an unchanged lifetime raised the generation to %d", s.Trust.Generation)
 	}
 
-	key := must(newKey())
+	key := must.Get(newKey())
 	check(t, m.Bootstrap(soon(t)))
 	for range 2 {
-		r := must(m.AddClient(soon(t), "admin", []string{"root"}, key.Public()))
-		must(exchange.Check(&r, enroll.Client, key.Public()))
+		r := must.Get(m.AddClient(soon(t), "admin", []string{"root"}, key.Public()))
+		must.Get(exchange.Check(&r, enroll.Client, key.Public()))
 	}
 	if err := m.node.View().Auth.CheckAdmin("client:admin"); err != nil || c.settle().LaggingTotal > 0 {
 		t.Errorf("the added client is no administrator (%v), or lags", err)
@@ -283,8 +297,10 @@ func TestRestoredMemberThatStartsLateIsNotRemoved(t *testing.T) {
 	c := &cluster{t: t}
 	m1, m2, late := c.add(), c.add(), c.add() // m4 is left out
 	for _, m := range c.members {
-		must(restore.Snapshot(soon(t), restore.Config{Dir: m.dataDir, Name: m.name, InitialCluster: c.initial(), SegmentBytes: 1 << 20}, file, restore.Options{}))
-		must(keyring.Install(m.keyDir(), keys))
+		must.Get(restore.Snapshot(soon(t), restore.Config{
+			Dir: m.dataDir, Name: m.name, InitialCluster: c.initial(), SegmentBytes: 1 << 20,
+		}, file, restore.Options{}))
+		must.Get(keyring.Install(m.keyDir(), keys))
 	}
 	m1.start(false)
 	m2.start(false)

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/poll"
 )
 
 // soon returns a context with a timeout for one call.
@@ -27,17 +29,14 @@ var errNotYet = errors.New("not yet")
 // eventually calls f until it succeeds or returns an error other than those passed as transient.
 func eventually(t *testing.T, f func() error, transient ...error) {
 	t.Helper()
-	deadline := time.Now().Add(20 * time.Second)
-	for {
-		err := f()
-		if err == nil {
-			return
+	var last error
+	poll.Every(20*time.Second, 10*time.Millisecond, func() error {
+		if last = f(); slices.ContainsFunc(transient, func(p error) bool { return errors.Is(last, p) }) {
+			return last
 		}
-		if !slices.ContainsFunc(transient, func(p error) bool { return errors.Is(err, p) }) || time.Now().After(deadline) {
-			t.Fatal(err)
-		}
-		<-time.After(10 * time.Millisecond)
-	}
+		return nil
+	})
+	must.Do(t, last)
 }
 
 // newJoiner returns an unopened member that is configured to join ms.

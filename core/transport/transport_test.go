@@ -18,6 +18,10 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/musterhq/muster/internal/testutil/must"
+
+	"github.com/musterhq/muster/internal/testutil/poll"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -165,12 +169,12 @@ func urlOf(l net.Listener) string { return "http://" + l.Addr().String() }
 
 func eventually(t *testing.T, is func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(10 * time.Second); !is(); {
-		if time.Now().After(deadline) {
-			t.Fatal("the condition was not met within 10 s")
+	must.Do(t, poll.Every(10*time.Second, time.Millisecond, func() error {
+		if !is() {
+			return errors.New("the condition was not met within 10 s")
 		}
-		time.Sleep(time.Millisecond)
-	}
+		return nil
+	}))
 }
 
 // sendUntilUp sends the frame f, and retries until the stream to the peer is connected.

@@ -17,19 +17,13 @@ import (
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/files/vfs"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
 
 // rotation returns the keyrings of generations 1 to 4, which span one rotation. Each has all keys.
 func rotation(t *testing.T) []enroll.Keyring {
 	t.Helper()
-	first := must(Create(t.TempDir()))
+	first := must.Get(Create(t.TempDir()))
 	next, keys, err := NewAuthority()
 	if err != nil {
 		t.Fatal(err)
@@ -38,7 +32,7 @@ func rotation(t *testing.T) []enroll.Keyring {
 	steady := first.Trust()
 	trusting := steady
 	trusting.Generation, trusting.Phase, trusting.Other = 2, enroll.Trusting, &next
-	link := must(first.ClientCA().CrossSign(must(x509.ParseCertificate(next.Client))))
+	link := must.Get(first.ClientCA().CrossSign(must.Get(x509.ParseCertificate(next.Client))))
 	issuing := enroll.Trust{
 		Generation: 3, Phase: enroll.Issuing, Current: next, Other: &steady.Current,
 		Lineage: [][]byte{steady.Current.Client, link.Raw}, Lifetime: steady.Lifetime,
@@ -53,19 +47,19 @@ var hosts = []string{"m1.example", "10.0.0.1", "0:0:0:0:0:0:0:1"}
 func TestMemberFilesServeBothEndsOfConnections(t *testing.T) {
 	t.Parallel()
 	dir := Dir(t.TempDir())
-	k := must(Create(dir))
+	k := must.Get(Create(dir))
 	if err := k.IssueMember("m1", hosts); err != nil {
 		t.Fatal(err)
 	}
 	client, peer := MemberFiles(dir)
 	for _, c := range []struct{ own, other pki.Config }{{client, peer}, {peer, client}} {
-		leaf := must(pki.Open(c.own)).Leaf()
+		leaf := must.Get(pki.Open(c.own)).Leaf()
 		if leaf.Subject.CommonName != "member:m1" || !enroll.IsEnrolled(leaf) {
 			t.Errorf("%s has the subject %s", c.own.Cert, leaf.Subject)
 		}
 		verify := func(caFile string, usage x509.ExtKeyUsage) error {
 			roots := x509.NewCertPool()
-			roots.AppendCertsFromPEM(must(os.ReadFile(caFile)))
+			roots.AppendCertsFromPEM(must.Get(os.ReadFile(caFile)))
 			_, err := leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: "::1", KeyUsages: []x509.ExtKeyUsage{usage}})
 			return err
 		}
@@ -76,8 +70,8 @@ func TestMemberFilesServeBothEndsOfConnections(t *testing.T) {
 			t.Errorf("%s accepts %s", c.other.CA, c.own.Cert)
 		}
 	}
-	for _, name := range append(must(filepath.Glob(dir+"/*")), dir) {
-		if mode := must(os.Stat(name)).Mode(); mode.Perm()&0o077 != 0 {
+	for _, name := range append(must.Get(filepath.Glob(dir+"/*")), dir) {
+		if mode := must.Get(os.Stat(name)).Mode(); mode.Perm()&0o077 != 0 {
 			t.Errorf("%s has mode %v", name, mode)
 		}
 	}
@@ -89,26 +83,26 @@ func TestMemberFilesServeBothEndsOfConnections(t *testing.T) {
 func TestCertificatesAreReplacedOnlyForAReason(t *testing.T) {
 	t.Parallel()
 	steps, d := rotation(t), disk{vfs.NewMem(), "/pki"}
-	k := must(d.install(steps[0]))
-	first := must(k.Refresh("m1", hosts))
+	k := must.Get(d.install(steps[0]))
+	first := must.Get(k.Refresh("m1", hosts))
 	if left := time.Until(first.Renew); left < DefaultLifetime*44/100 || left > DefaultLifetime*56/100 {
 		t.Errorf("the first renewal is in %v", left)
 	}
 	check := func(what, name string, hosts []string, want bool) {
 		t.Helper()
-		if got := must(k.Refresh(name, hosts)); got.Renewed != want || got.Key != first.Key {
+		if got := must.Get(k.Refresh(name, hosts)); got.Renewed != want || got.Key != first.Key {
 			t.Errorf("%s: got %+v, want renewed = %v with the key %s", what, got, want, first.Key)
 		}
 	}
 	check("the same hosts in another form", "m1", []string{"::1", "10.0.0.1", "m1.example", "m1.example"}, false)
 	check("other hosts", "m1", hosts[:1], true)
 	check("another name", "m2", hosts[:1], true)
-	k = must(d.install(steps[1]))
+	k = must.Get(d.install(steps[1]))
 	check("a CA that is only trusted", "m2", hosts[:1], false)
-	k = must(d.install(steps[2]))
+	k = must.Get(d.install(steps[2]))
 	check("another CA", "m2", hosts[:1], true)
 	steps[3].Trust.Lifetime = int64(time.Hour)
-	k = must(d.install(steps[3]))
+	k = must.Get(d.install(steps[3]))
 	check("another lifetime", "m2", hosts[:1], true)
 	check("no change", "m2", hosts[:1], false)
 	if err := d.write(peerCertFile, []byte("damaged")); err != nil {
@@ -159,18 +153,18 @@ func TestCrashAtAnyStepLeavesAUsableKeyring(t *testing.T) {
 func TestRetiringACADeletesItsKeys(t *testing.T) {
 	t.Parallel()
 	steps, dir := rotation(t), t.TempDir()
-	old := must(Install(dir, steps[0])).Export().Keys
+	old := must.Get(Install(dir, steps[0])).Export().Keys
 	for _, step := range steps[1:] {
-		must(Install(dir, step))
+		must.Get(Install(dir, step))
 	}
-	for _, name := range must(filepath.Glob(dir + "/*")) {
+	for _, name := range must.Get(filepath.Glob(dir + "/*")) {
 		for _, key := range old {
-			if bytes.Contains(must(os.ReadFile(name)), []byte(base64.StdEncoding.EncodeToString(key))) {
+			if bytes.Contains(must.Get(os.ReadFile(name)), []byte(base64.StdEncoding.EncodeToString(key))) {
 				t.Errorf("%s still holds a retired key", name)
 			}
 		}
 	}
-	if n := len(must(Open(dir)).Export().Keys); len(old) != 2 || n != 2 {
+	if n := len(must.Get(Open(dir)).Export().Keys); len(old) != 2 || n != 2 {
 		t.Errorf("the keyring had %d keys and has %d, want 2 and 2", len(old), n)
 	}
 }
@@ -178,7 +172,7 @@ func TestRetiringACADeletesItsKeys(t *testing.T) {
 func TestInstallLosesNoKeys(t *testing.T) {
 	t.Parallel()
 	steps, foreign, dir := rotation(t), rotation(t), t.TempDir()
-	want := must(Install(dir, steps[2])).Export()
+	want := must.Get(Install(dir, steps[2])).Export()
 	edited := func(edit func(*enroll.Keyring)) enroll.Keyring {
 		k := steps[3]
 		edit(&k)
@@ -204,7 +198,7 @@ func TestInstallLosesNoKeys(t *testing.T) {
 		if (err == nil) != (c.problem == "") || err != nil && !strings.Contains(err.Error(), c.problem) {
 			t.Errorf("%s: got %v, want %q", name, err, c.problem)
 		}
-		if !reflect.DeepEqual(must(Open(dir)).Export(), want) {
+		if !reflect.DeepEqual(must.Get(Open(dir)).Export(), want) {
 			t.Fatalf("%s: the keyring changed", name)
 		}
 	}
@@ -213,9 +207,9 @@ func TestInstallLosesNoKeys(t *testing.T) {
 func TestUnreadableKeyringIsKeptAndExplained(t *testing.T) {
 	t.Parallel()
 	steps, dir := rotation(t), t.TempDir()
-	must(Install(dir, steps[0]))
+	must.Get(Install(dir, steps[0]))
 	file := filepath.Join(dir, keyringFile)
-	good := must(os.ReadFile(file))
+	good := must.Get(os.ReadFile(file))
 	for want, content := range map[string][]byte{
 		"muster pki import": good[:len(good)-20],
 		"newer release":     []byte(`{"version":2,"keys":{}}`),
@@ -230,7 +224,7 @@ func TestUnreadableKeyringIsKeptAndExplained(t *testing.T) {
 				t.Errorf("got %v, want %q", err, want)
 			}
 		}
-		if !slices.Equal(must(os.ReadFile(file)), content) {
+		if !slices.Equal(must.Get(os.ReadFile(file)), content) {
 			t.Error("the file was overwritten")
 		}
 	}

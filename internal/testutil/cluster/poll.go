@@ -5,6 +5,8 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil/poll"
 )
 
 // maxPollInterval limits how far Poll slows down. During a long wait, fast polling would take CPU
@@ -14,19 +16,7 @@ const maxPollInterval = 250 * time.Millisecond
 // Poll calls try until it returns nil, with pauses that start at interval. If the timeout expires
 // or ctx ends first, Poll returns the last error of try.
 func Poll(ctx context.Context, timeout, interval time.Duration, try func() error) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	for began := time.Now(); ; {
-		err := try()
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-time.After(max(interval, min(time.Since(began)/10, maxPollInterval))):
-		case <-ctx.Done():
-			return err
-		}
-	}
+	return poll.Backoff(ctx, timeout, interval, maxPollInterval, try)
 }
 
 // PollWhileAlive is like Poll, but returns an error as soon as one of the daemons has crashed.

@@ -42,7 +42,10 @@ var trees = []rule{
 	{"recipes", "sdk client identity keyspace limit protocol testutil/prereq", "recipes are clients of the core"},
 	{"diagnosis", libraries, "the rules of diagnosis read the state of the core and the registry"},
 	{"registry/hub registry/sweep", libraries + " diagnosis", "these run in a member"},
-	{"registry", "sdk discovery identity keyspace", "helpers for the registry's readers are built on its records and catalog"},
+	{
+		"registry", "sdk client/paging discovery identity keyspace",
+		"helpers for the registry's readers are built on its records and catalog",
+	},
 	{"discovery", "sdk recipes/lock client consuldef identity keyspace limit process protocol registry", "the registry is a client of the core"},
 	{"dnsserver", "sdk discovery consuldef registry", "the DNS server only reads the registry"},
 	{"registrar", "sdk discovery client consuldef identity keyspace limit process protocol registry", "the registrar is a client of the core"},

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/musterhq/muster/internal/client/paging"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/suspicion"
 	"github.com/musterhq/muster/sdk"
@@ -177,21 +178,6 @@ func (r *Registry) scan(ctx context.Context, prefix string, rev int64, fn func(R
 // readPages reads a prefix page by page at revision *rev. If *rev is 0, it is set to the current
 // revision.
 func (r *Registry) readPages(ctx context.Context, prefix string, rev *int64, fn func(sdk.KV)) error {
-	start, end := prefix, sdk.PrefixEnd(prefix)
-	for {
-		res, err := r.cfg.Store.Get(ctx, start, sdk.WithRange(end), sdk.WithLimit(listPage), sdk.WithRev(*rev))
-		if err != nil {
-			return err
-		}
-		if *rev == 0 {
-			*rev = res.Header.Revision
-		}
-		for _, kv := range res.KVs {
-			fn(kv)
-		}
-		if !res.More || len(res.KVs) == 0 {
-			return nil
-		}
-		start = res.KVs[len(res.KVs)-1].Key + "\x00"
-	}
+	keys := paging.Range{Start: prefix, End: sdk.PrefixEnd(prefix), Limit: listPage, Rev: rev}
+	return keys.Each(ctx, r.cfg.Store, fn)
 }

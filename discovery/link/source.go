@@ -9,10 +9,9 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/base/termescape"
+	"github.com/musterhq/muster/internal/client/paging"
 	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/registry/linkstate"
@@ -174,25 +173,19 @@ func (s *source) refuseCopies(ctx context.Context) error {
 // scan reads all keys under prefix at revision rev, or at the current revision if rev is 0. It
 // returns the revision that it read.
 func scan(ctx context.Context, c *sdk.Client, prefix string, rev int64, each func(sdk.KV) error) (int64, error) {
-	for from, limit := prefix, int64(pageKeys); ; {
-		paging, cancel := context.WithTimeout(ctx, pageTime)
-		r, err := c.Get(paging, from, sdk.WithRange(sdk.PrefixEnd(prefix)), sdk.WithLimit(limit), sdk.WithRev(rev))
-		cancel()
-		if status.Code(err) == codes.ResourceExhausted && limit > 1 {
-			limit /= 8
-			continue
-		}
-		if err != nil {
-			return 0, err
-		}
-		for _, kv := range r.KVs {
+	keys := paging.Range{
+		Start: prefix, End: sdk.PrefixEnd(prefix), Limit: pageKeys, Rev: &rev, Timeout: pageTime, Shrink: true,
+	}
+	err := keys.Pages(ctx, c, func(kvs []sdk.KV) error {
+		for _, kv := range kvs {
 			if err := each(kv); err != nil {
-				return 0, err
+				return err
 			}
 		}
-		if !r.More || len(r.KVs) == 0 {
-			return cmp.Or(rev, r.Header.Revision), nil
-		}
-		from, rev = r.KVs[len(r.KVs)-1].Key+"\x00", cmp.Or(rev, r.Header.Revision)
+		return nil
+	})
+	if err != nil {
+		return 0, err
 	}
+	return rev, nil
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/client/paging"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
@@ -46,16 +47,8 @@ func (q *Queue) removeDead(ctx context.Context, ids []string, to string) (n int,
 // readAllDead calls visit with pages of dead letters. It follows the order of the keys, so an item
 // that fails again meanwhile is not visited twice.
 func (q *Queue) readAllDead(ctx context.Context, visit func([]sdk.KV) error) error {
-	for rest := spanOf(q.key(dead)); ; {
-		r, err := q.client.Get(ctx, rest.start, sdk.WithRange(rest.end), sdk.WithLimit(bulkLen))
-		if err == nil {
-			err = visit(r.KVs)
-		}
-		if err != nil || !r.More {
-			return err
-		}
-		rest.start = r.KVs[len(r.KVs)-1].Key + "\x00"
-	}
+	all := spanOf(q.key(dead))
+	return paging.Range{Start: all.start, End: all.end, Limit: bulkLen}.Pages(ctx, q.client, visit)
 }
 
 // readDead calls visit with pages of the dead letters that have the given IDs.

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/client/paging"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/sdk"
@@ -146,22 +147,13 @@ func hasExpired(ctx context.Context, s Store, lease int64) bool {
 
 // vanishedWith returns the records of the services whose last instance ran on node.
 func vanishedWith(ctx context.Context, s Store, node string) (found []sdk.KV, err error) {
-	const page = 1000
-	for from := hostrecord.VanishedPrefix; ; {
-		got, err := s.Get(ctx, from, sdk.WithRange(sdk.PrefixEnd(hostrecord.VanishedPrefix)), sdk.WithLimit(page))
-		if err != nil {
-			return nil, err
+	keys := paging.Range{Start: hostrecord.VanishedPrefix, End: sdk.PrefixEnd(hostrecord.VanishedPrefix), Limit: 1000}
+	err = keys.Each(ctx, s, func(kv sdk.KV) {
+		if v, err := hostrecord.Decode[hostrecord.Vanished](kv.Value); err == nil && v.Node == node && node != "" {
+			found = append(found, kv)
 		}
-		for _, kv := range got.KVs {
-			if v, err := hostrecord.Decode[hostrecord.Vanished](kv.Value); err == nil && v.Node == node && node != "" {
-				found = append(found, kv)
-			}
-			from = kv.Key + "\x00"
-		}
-		if !got.More {
-			return found, nil
-		}
-	}
+	})
+	return found, err
 }
 
 // Service deletes the record of a vanished service, and returns the revision of the deletion.

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -14,6 +15,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/cmd/internal/keysync"
+	"github.com/musterhq/muster/internal/client/paging"
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
 	"github.com/musterhq/muster/sdk"
 )
@@ -158,31 +160,18 @@ func (m *mirror) run(ctx context.Context) error {
 
 // copyAll copies all keys at one revision and returns that revision.
 func (m *mirror) copyAll(ctx context.Context) (rev int64, err error) {
-	key, end := m.prefix, sdk.PrefixEnd(m.prefix)
-	if key == "" {
-		key = "\x00"
-	}
-	for {
-		getCtx, cancel := context.WithTimeout(ctx, m.timeout)
-		page, err := m.source.Get(getCtx, key, sdk.WithRange(end), sdk.WithLimit(mirrorPage), sdk.WithRev(rev))
-		cancel()
-		if err != nil {
-			return 0, interruption(ctx, err)
-		}
-		if rev == 0 {
-			rev = page.Header.Revision
-		}
+	timeout := cmp.Or(m.timeout, -1) // a --command-timeout of 0 expires at once
+	keys := paging.Range{Start: m.prefix, End: sdk.PrefixEnd(m.prefix), Limit: mirrorPage, Rev: &rev, Timeout: timeout}
+	err = keys.Pages(ctx, m.source, func(kvs []sdk.KV) error {
 		var ops []sdk.Op
-		for _, kv := range page.KVs {
+		for _, kv := range kvs {
 			if !m.skips(kv.Key) {
 				ops = append(ops, m.putOp(kv))
 			}
-			key = kv.Key + "\x00"
 		}
-		if err := m.write(ctx, ops); err != nil || !page.More {
-			return rev, err
-		}
-	}
+		return m.write(ctx, ops)
+	})
+	return rev, interruption(ctx, err)
 }
 
 // skips reports whether key is left out, and says so for the first such key. One of Muster's own

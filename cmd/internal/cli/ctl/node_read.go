@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/client/paging"
 	"github.com/musterhq/muster/internal/diagnosis/hosts"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/keyspace/suspicion"
@@ -71,23 +72,7 @@ func (r *hostReading) readExternal(ctx context.Context, c *sdk.Client, node stri
 
 // scan calls each for the keys in a range at r.rev. If that is 0, scan sets it.
 func (r *hostReading) scan(ctx context.Context, c *sdk.Client, from, end string, each func(sdk.KV)) error {
-	const page = 1000
-	for {
-		got, err := c.Get(ctx, from, sdk.WithRange(end), sdk.WithLimit(page), sdk.WithRev(r.rev))
-		if err != nil {
-			return err
-		}
-		if r.rev == 0 {
-			r.rev = got.Header.Revision
-		}
-		for _, kv := range got.KVs {
-			each(kv)
-			from = kv.Key + "\x00"
-		}
-		if !got.More {
-			return nil
-		}
-	}
+	return paging.Range{Start: from, End: end, Limit: 1000, Rev: &r.rev}.Each(ctx, c, each)
 }
 
 // readLeases sets r.Lease. An instance proves that its lease exists, so only the other leases are

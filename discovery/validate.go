@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"strings"
 	"unicode/utf8"
+
+	cliptext "github.com/musterhq/muster/internal/base/clip"
 )
 
 // These are the limits for one record. They ensure that a full batch of records fits in one request
@@ -308,9 +310,4 @@ func isPrintable(s string) bool {
 }
 
 // clip truncates s to 80 bytes for use in an error message.
-func clip(s string) string {
-	if len(s) <= 80 {
-		return s
-	}
-	return strings.ToValidUTF8(s[:77], "") + "…"
-}
+func clip(s string) string { return cliptext.Within(s, 80) }

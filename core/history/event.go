@@ -22,6 +22,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/musterhq/muster/internal/base/clip"
 )
 
 // A Kind is a class of events.
@@ -104,7 +106,7 @@ const (
 
 // bounded returns e within the limits.
 func (e Event) bounded() Event {
-	e.Time, e.Detail, e.User = e.Time.UTC(), shorten(e.Detail, maxText), shorten(e.User, maxName)
+	e.Time, e.Detail, e.User = e.Time.UTC(), clip.After(e.Detail, maxText), clip.After(e.User, maxName)
 	e.Services, e.Hosts = e.Services[:min(len(e.Services), maxNames)], e.Hosts[:min(len(e.Hosts), maxNames)]
 	if len(e.Key) > maxText {
 		e.Key = nil
@@ -112,16 +114,9 @@ func (e Event) bounded() Event {
 
 	e.Views = slices.Clone(e.Views)
 	for i, v := range e.Views {
-		e.Views[i].Detail, e.Views[i].Hosts = shorten(v.Detail, maxText), v.Hosts[:min(len(v.Hosts), maxNames)]
+		e.Views[i].Detail, e.Views[i].Hosts = clip.After(v.Detail, maxText), v.Hosts[:min(len(v.Hosts), maxNames)]
 	}
 	return e
-}
-
-func shorten(text string, limit int) string {
-	if len(text) > limit {
-		return strings.ToValidUTF8(text[:limit], "") + "…"
-	}
-	return text
 }
 
 // A Place is a position in the history.

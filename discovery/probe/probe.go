@@ -8,10 +8,10 @@ import (
 	"net"
 	"net/netip"
 	"regexp"
-	"strings"
 	"syscall"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/base/clip"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/base/socket"
 	"github.com/musterhq/muster/sdk"
@@ -37,7 +37,7 @@ func failed(err error) Result {
 }
 
 // Clip truncates s to at most n bytes and removes invalid UTF-8.
-func Clip(s string, n int) string { return strings.ToValidUTF8(s[:min(len(s), n)], "") }
+func Clip(s string, n int) string { return clip.Valid(s, n) }
 
 // A Prober runs single probes. The zero value is ready to use.
 type Prober struct {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/clip"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
@@ -60,7 +61,8 @@ func (t *problemTracker) update(parts []partStatus, connected bool, now time.Tim
 			}
 			p, known := t.seen[id]
 			if !known {
-				p = hostrecord.Problem{Part: part.Name, Text: shorten(text), Since: hostrecord.Time(now)}
+				short := clip.After(text, maxProblemText)
+				p = hostrecord.Problem{Part: part.Name, Text: short, Since: hostrecord.Time(now)}
 			}
 			seen[id] = p
 			if age := now.Sub(began); age >= connectionGrace || c == causeAgent && age >= confirmAfter {
@@ -98,11 +100,4 @@ func publicText(text string) string {
 	})
 	text = cacheAge.ReplaceAllString(redact.Text(text), "out of date")
 	return termescape.Text(strings.Join(strings.Fields(text), " "))
-}
-
-func shorten(text string) string {
-	if len(text) <= maxProblemText {
-		return text
-	}
-	return strings.ToValidUTF8(text[:maxProblemText], "") + "…"
 }

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/musterhq/muster/internal/base/clip"
 	"github.com/musterhq/muster/internal/base/simbug"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/sdk"
@@ -167,7 +168,8 @@ func (w *hostWriter) syncRecord(ctx context.Context, want hostrecord.Host, rerea
 	if w.rival == nil || draining {
 		w.clone.Store(nil)
 	} else {
-		text := fmt.Sprintf("%s %q, at %s and at %s: %s", clonePrefix, w.node, want.Addr, shorten(publicText(w.rival.Addr)), w.cloneRemedy)
+		rivalAddr := clip.After(publicText(w.rival.Addr), maxProblemText)
+		text := fmt.Sprintf("%s %q, at %s and at %s: %s", clonePrefix, w.node, want.Addr, rivalAddr, w.cloneRemedy)
 		if w.clone.Swap(&text) == nil {
 			w.log.Error("two hosts have the same node name", "problem", text)
 		}

@@ -2,10 +2,10 @@ package hosts
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/base/clip"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 )
@@ -65,13 +65,13 @@ func (h *Host) Summarize(override []byte) Summary {
 	if override != nil {
 		// Like the registry, treat an undecodable override as one that stops traffic.
 		o, _ := discovery.DecodeOverride(discovery.Ref{ID: h.Name}, override)
-		s.Override = &Override{Admin: o.Admin, By: clip(o.By, maxText), Reason: clip(o.Reason, maxText)}
+		s.Override = &Override{Admin: o.Admin, By: clip.After(o.By, maxText), Reason: clip.After(o.Reason, maxText)}
 		if o.UntilUnix > 0 {
 			s.Override.Until = encodable(time.Unix(o.UntilUnix, 0))
 		}
 	}
 	if h.Err != nil {
-		s.Malformed = clip(h.Err.Error(), maxText)
+		s.Malformed = clip.After(h.Err.Error(), maxText)
 	}
 	r := h.Record
 	if r == nil {
@@ -140,32 +140,28 @@ const (
 func sanitize(record any) {
 	switch r := record.(type) {
 	case *hostrecord.Vanished:
-		r.Since, r.Instance, r.Node = encodable(r.Since), clip(r.Instance, maxName), clip(r.Node, maxName)
+		r.Since = encodable(r.Since)
+		r.Instance, r.Node = clip.After(r.Instance, maxName), clip.After(r.Node, maxName)
 		r.OriginalName, r.Addr, r.Tags = "", "", nil // only the console's search uses these
 	case *hostrecord.Host:
-		r.Addr, r.Release, r.Process = clip(r.Addr, maxName), clip(r.Release, maxName), clip(r.Process, maxName)
-		r.Follow = clip(r.Follow, maxName)
+		r.Addr, r.Release = clip.After(r.Addr, maxName), clip.After(r.Release, maxName)
+		r.Process, r.Follow = clip.After(r.Process, maxName), clip.After(r.Follow, maxName)
 		for _, t := range []*time.Time{&r.Joined, &r.Started, &r.Stopped, &r.Left, &r.Lost, &r.LastContact} {
 			*t = encodable(*t)
 		}
 		services, problems := r.Services, r.Problems
 		r.Services, r.Problems, r.MoreServices = nil, nil, max(0, r.MoreServices)+max(0, len(services)-maxServices)
 		for _, name := range services[:min(len(services), maxServices)] {
-			r.Services = append(r.Services, clip(name, maxName))
+			r.Services = append(r.Services, clip.After(name, maxName))
 		}
 		isUnlisted := func(name string) bool { return !slices.Contains(r.Services, name) }
 		r.Recovered = slices.DeleteFunc(r.Recovered, isUnlisted)
 		for _, p := range problems[:min(len(problems), maxProblems)] {
-			r.Problems = append(r.Problems, hostrecord.Problem{Part: clip(p.Part, maxName), Text: clip(p.Text, maxText), Since: encodable(p.Since)})
+			r.Problems = append(r.Problems, hostrecord.Problem{
+				Part: clip.After(p.Part, maxName), Text: clip.After(p.Text, maxText), Since: encodable(p.Since),
+			})
 		}
 	}
-}
-
-func clip(s string, limit int) string {
-	if len(s) <= limit {
-		return s
-	}
-	return strings.ToValidUTF8(s[:limit], "") + "…"
 }
 
 // encodable returns t in UTC, or the zero time if encoding/json would reject its year.

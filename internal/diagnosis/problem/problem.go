@@ -8,6 +8,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/base/clip"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/client/rollout"
@@ -273,8 +274,5 @@ func (s *State) recorded(t time.Time) Start {
 
 // quote returns a stored text in a form that fits into a phrase: on one line, and bounded.
 func quote(text string) string {
-	if len(text) > maxText {
-		text = strings.ToValidUTF8(text[:maxText], "") + "…"
-	}
-	return termescape.Text(strings.Join(strings.Fields(text), " "))
+	return termescape.Text(strings.Join(strings.Fields(clip.After(text, maxText)), " "))
 }

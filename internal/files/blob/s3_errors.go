@@ -12,6 +12,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
+	"github.com/musterhq/muster/internal/base/clip"
 	"github.com/musterhq/muster/internal/base/termescape"
 )
 
@@ -76,7 +77,7 @@ func (b *bucket) diagnoseResponse(verb string, r minio.ErrorResponse) error {
 	fail := func(kind error, format string, args ...any) error {
 		return kindError{errors.New(termescape.Sprintf(format, args...)), kind}
 	}
-	switch code := clip(r.Code); {
+	switch code := clip.After(r.Code, maxServerText); {
 	case code == minio.NoSuchKey:
 		return fs.ErrNotExist
 	case code == minio.NoSuchBucket:
@@ -88,7 +89,8 @@ func (b *bucket) diagnoseResponse(verb string, r minio.ErrorResponse) error {
 		return fail(errMisconfigured, "the server rejects the keys (%s); %s", code, b.keysHelp)
 	case code == minio.AuthorizationHeaderMalformed, code == minio.InvalidRegion, code == "PermanentRedirect", code == "IllegalLocationConstraintException":
 		if r.Region != "" {
-			return fail(errMisconfigured, "the bucket is in another region; use --s3-region %s", clip(r.Region))
+			return fail(errMisconfigured, "the bucket is in another region; use --s3-region %s",
+				clip.After(r.Region, maxServerText))
 		}
 		return fail(errMisconfigured, "the server rejects the region (%s); give the bucket's region in --s3-region", code)
 	case r.StatusCode == http.StatusForbidden, r.StatusCode == http.StatusUnauthorized:
@@ -100,15 +102,10 @@ func (b *bucket) diagnoseResponse(verb string, r minio.ErrorResponse) error {
 		// The body is not an S3 error. It could be any page, even one that repeats the request.
 		return errors.New(termescape.Sprintf("the server answered %s; check that %s is a working S3 server", code, b.endpoint))
 	default:
-		return errors.New(termescape.Sprintf("the server answered %s (%s); check the S3 server at %s", code, clip(r.Message), b.endpoint))
+		return errors.New(termescape.Sprintf("the server answered %s (%s); check the S3 server at %s",
+			code, clip.After(r.Message, maxServerText), b.endpoint))
 	}
 }
 
-// clip bounds a text from the server.
-func clip(text string) string {
-	const limit = 200
-	if len(text) > limit {
-		return strings.ToValidUTF8(text[:limit], "") + "…"
-	}
-	return text
-}
+// maxServerText bounds a text from the server.
+const maxServerText = 200

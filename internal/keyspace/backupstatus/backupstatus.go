@@ -18,6 +18,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/clip"
 	"github.com/musterhq/muster/internal/keyspace"
 )
 
@@ -117,9 +118,7 @@ type stored struct {
 // normalize shortens long texts, and converts times to whole seconds in UTC.
 func (r *Record) normalize() {
 	for _, text := range []*string{&r.Destination, &r.Host, &r.Reason, &r.VerifyReason, &r.Endpoint, &r.BaseReason, &r.Loss, &r.Sharing} {
-		if len(*text) > maxText {
-			*text = strings.ToValidUTF8((*text)[:maxText-len("…")], "") + "…"
-		}
+		*text = clip.Within(*text, maxText)
 	}
 	for _, t := range []*time.Time{&r.FailingSince, &r.FirstBackup, &r.Verified, &r.VerifyFailed, &r.BaseFailingSince, &r.Lost, &r.Rekeyed, &r.Shared} {
 		*t = t.UTC().Truncate(time.Second)

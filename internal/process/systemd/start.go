@@ -4,11 +4,11 @@ import (
 	"context"
 	"log/slog"
 	"os"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/clip"
 	"github.com/musterhq/muster/internal/base/retry"
 )
 
@@ -73,6 +73,6 @@ func StartFailed(reason string, permanent bool) bool {
 	if !supervised() || started.Load() {
 		return false
 	}
-	send(slog.New(slog.DiscardHandler), "STATUS="+strings.ToValidUTF8(reason[:min(len(reason), 1000)], ""))
+	send(slog.New(slog.DiscardHandler), "STATUS="+clip.Valid(reason, 1000))
 	return permanent && !Booting(context.Background())
 }

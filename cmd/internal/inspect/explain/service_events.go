@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/base/clip"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/protocol/removal"
 )
@@ -52,10 +53,7 @@ func (s *serviceBuilder) policyChange(c change, ref discovery.Ref) Event {
 		p.Reason, p.AtUnixMS = "", 0
 		return p.Encode()
 	}
-	value := string(encode(policy))
-	if len(value) > maxShown {
-		value = strings.ToValidUTF8(value[:maxShown], "") + "…"
-	}
+	value := clip.After(string(encode(policy)), maxShown)
 	e := s.event(c.rev(), info, "service.policy", "value", value).because(policy.Reason)
 	if old, err := discovery.DecodeService(ref.NS, ref.Svc, c.old.Value()); err == nil {
 		old.By = policy.By // a different author is not a different policy

@@ -5,8 +5,8 @@ import (
 	"net/http"
 	"strings"
 	"time"
-	"unicode/utf8"
 
+	"github.com/musterhq/muster/internal/base/clip"
 	"github.com/musterhq/muster/internal/base/httpx"
 )
 
@@ -54,23 +54,11 @@ func (c *call) listDead(ctx context.Context) error {
 			page.Next = page.Items[n-1].ID
 			break
 		}
-		value, reason := preview(e.Value), preview([]byte(e.Reason))
+		value, reason := clip.Bytes(e.Value, maxPreview), clip.Bytes([]byte(e.Reason), maxPreview)
 		size += len(value) + len(reason)
 		page.Items = append(page.Items, deadLetter{e.ID, e.Attempts, string(reason), e.Put.UTC(), len(e.Value), payloadOf(value)})
 	}
 	return c.respond(page, nil)
-}
-
-// preview returns the first maxPreview bytes of b, or fewer if the cut would split a character.
-func preview(b []byte) []byte {
-	if len(b) <= maxPreview {
-		return b
-	}
-	n := maxPreview
-	for n > maxPreview-utf8.UTFMax && !utf8.RuneStart(b[n]) {
-		n--
-	}
-	return b[:n]
 }
 
 func (c *call) retryDead(ctx context.Context) error {

@@ -1,6 +1,6 @@
 package inspect
 
-import "unicode/utf8"
+import "github.com/musterhq/muster/internal/base/clip"
 
 // These limits bound a response that lists queue items or topic messages.
 const (
@@ -17,23 +17,11 @@ type payload struct {
 }
 
 func payloadOf(key, value []byte) payload {
-	p := payload{Value: beginningOf(value), Size: len(value)}
+	p := payload{Value: clip.Bytes(value, maxPayloadLen), Size: len(value)}
 	if len(p.Value) < p.Size {
 		p.Key = key
 	}
 	return p
-}
-
-// beginningOf returns the first maxPayloadLen bytes of b, without splitting a character.
-func beginningOf(b []byte) []byte {
-	if len(b) <= maxPayloadLen {
-		return b
-	}
-	n := maxPayloadLen
-	for n > maxPayloadLen-utf8.UTFMax && !utf8.RuneStart(b[n]) {
-		n--
-	}
-	return b[:n]
 }
 
 func (q *query) payloadLimit() int { return int(q.number("limit", 20, 1, maxPayloads)) }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/base/clip"
 )
 
 type itemList struct {
@@ -142,7 +143,7 @@ func (r *reader) describeItem(queue string, item waitingItem) itemEntry {
 
 	reason, _ := strconv.Unquote(quoted) // QuotedPrefix has validated it
 	e.Priority, e.Put = math.MaxInt8-int(rank), time.UnixMilli(put).UTC()
-	e.Reason = string(beginningOf([]byte(reason)))
+	e.Reason = string(clip.Bytes([]byte(reason), maxPayloadLen))
 	if key := item.state.Key(); bytes.HasPrefix(key[bytes.LastIndexByte(key, '/')+1:], []byte(offerPrefix)) {
 		e.Attempts-- // an offer that was never accepted is not an attempt
 	} else if bytes.HasPrefix(key, []byte(queue+"/held/work/")) {

@@ -1,7 +1,10 @@
 // Package clip shortens text without splitting a UTF-8 character. Limits are in bytes.
 package clip
 
-import "strings"
+import (
+	"strings"
+	"unicode/utf8"
+)
 
 const ellipsis = "…"
 
@@ -22,4 +25,13 @@ func Within(s string, n int) string {
 		return s
 	}
 	return After(s, n-len(ellipsis))
+}
+
+// Bytes returns at most the first n bytes of b, which may be binary and so keeps invalid UTF-8.
+func Bytes(b []byte, n int) []byte {
+	end := min(len(b), n)
+	for end < len(b) && end > max(0, n-utf8.UTFMax) && !utf8.RuneStart(b[end]) {
+		end--
+	}
+	return b[:end]
 }

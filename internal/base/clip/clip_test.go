@@ -19,3 +19,14 @@ func TestTextIsCutBetweenCharacters(t *testing.T) {
 		}
 	}
 }
+
+func TestBytesKeepInvalidUTF8(t *testing.T) {
+	for in, want := range map[string]string{
+		"": "", "abcdef": "abcdef", "abcdefg": "abcdef", "a日本語": "a日",
+		"a\xffbcdef": "a\xffbcde", "\x80\x80\x80\x80\x80\x80\x80": "\x80\x80",
+	} {
+		if got := Bytes([]byte(in), 6); string(got) != want {
+			t.Errorf("Bytes(%q, 6) = %q, want %q", in, got, want)
+		}
+	}
+}

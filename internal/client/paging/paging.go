@@ -65,9 +65,6 @@ func (r Range) get(ctx context.Context, s Store) (sdk.GetResult, error) {
 		ctx, cancel = context.WithTimeout(ctx, r.Timeout)
 		defer cancel()
 	}
-	opts := []sdk.Option{sdk.WithRange(r.End), sdk.WithLimit(r.Limit)}
-	if r.Rev != nil {
-		opts = append(opts, sdk.WithRev(*r.Rev))
-	}
-	return s.Get(ctx, r.Start, opts...)
+	rev := cmp.Or(r.Rev, new(int64))
+	return s.Get(ctx, r.Start, sdk.WithRange(r.End), sdk.WithLimit(r.Limit), sdk.WithRev(*rev))
 }

@@ -14,7 +14,8 @@ import (
 	"strings"
 	"sync"
 	"time"
-	"unicode/utf8"
+
+	"github.com/musterhq/muster/internal/base/clip"
 )
 
 //go:embed *.json
@@ -70,11 +71,7 @@ func format(value any) string {
 		return v.UTC().Format(time.RFC3339)
 	case []byte:
 		if len(v) > longestValue {
-			end := longestValue
-			for end > longestValue-utf8.UTFMax && !utf8.RuneStart(v[end]) {
-				end--
-			}
-			return strconv.Quote(string(v[:end])) + "…"
+			return strconv.Quote(string(clip.Bytes(v, longestValue))) + "…"
 		}
 		return strconv.Quote(string(v))
 	case []string:

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/option"
+	"github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -22,23 +24,28 @@ var errorSet = waitqueue.ErrorSet{Recipe: "election", Lost: ErrNotLeader, Left: 
 type Token = sdk.Token
 
 // An Option configures an Election or an Observer.
-type Option struct{ apply func(*config) }
+type Option option.Of[config, hold.Hooks]
 
 type config struct {
 	epoch  int64
 	shared bool
 	ttl    time.Duration
+	hooks  hold.Hooks
 }
 
 // WithEpoch sets the epoch of fencing tokens. Increment the epoch in all clients each time the
 // cluster is restored from a backup without raising its revision.
-func WithEpoch(epoch int64) Option { return Option{func(c *config) { c.epoch = epoch }} }
+func WithEpoch(epoch int64) Option {
+	return option.New[Option](func(c *config) { c.epoch = epoch })
+}
 
 // WithSessionKey makes all campaigns of one session share the key NAME/LEASE, as etcd's clients do.
 // A second Campaign call on the session then joins the existing candidacy and does not change its
 // value. The candidacy ends when any of these campaigns resigns, or when the Campaign call that
 // created the key is canceled.
-func WithSessionKey() Option { return Option{func(c *config) { c.shared = true }} }
+func WithSessionKey() Option {
+	return option.New[Option](func(c *config) { c.shared = true })
+}
 
 // An Election is a named election in which a session can campaign.
 type Election struct {
@@ -58,9 +65,7 @@ func New(s *sdk.Session, name string, opts ...Option) *Election {
 
 func configure(opts []Option) config {
 	var c config
-	for _, o := range opts {
-		o.apply(&c)
-	}
+	c.hooks = option.Apply(&c, opts)
 	return c
 }
 
@@ -74,14 +79,19 @@ func prefix(name string) string {
 // withdrawal cannot reach the cluster within 5 s, it continues in the background, for at most ten
 // minutes after the session has ended.
 func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, error) {
-	p, err := waitqueue.Enter(ctx, waitqueue.Config{
-		Session: e.session, Prefix: e.prefix, Lane: e.lane, Value: value, Shared: e.shared, Strict: true, Park: true,
-	})
-	h, err := errorSet.Hold(p, err, e.prefix, e.epoch)
+	h, err := e.campaign(ctx, waitqueue.Config{Session: e.session}, value)
 	if err != nil {
 		return nil, err
 	}
 	return &Leadership{h}, nil
+}
+
+// campaign completes c with the election's settings, and waits until its key is first.
+func (e *Election) campaign(ctx context.Context, c waitqueue.Config, value []byte) (*waitqueue.Held, error) {
+	c.Prefix, c.Lane, c.Value, c.Shared = e.prefix, e.lane, value, e.shared
+	c.Strict, c.Park = true, true
+	p, err := waitqueue.Enter(ctx, c)
+	return errorSet.Hold(p, err, e.prefix, e.epoch)
 }
 
 // A Leadership is the result of a successful campaign.

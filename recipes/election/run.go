@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/option"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -12,7 +13,9 @@ import (
 // WithTTL sets the TTL of the session that [Run] creates. If the leader's process dies, its
 // leadership ends after this time. The default is 10 s. [New] ignores this option and uses the TTL
 // of its session.
-func WithTTL(ttl time.Duration) Option { return Option{func(c *config) { c.ttl = ttl }} }
+func WithTTL(ttl time.Duration) Option {
+	return option.New[Option](func(c *config) { c.ttl = ttl })
+}
 
 // Run campaigns in the named election with the given value. Each time it is elected, it calls the
 // function lead. The context passed to lead ends when ctx does or when the leadership is lost, and
@@ -25,14 +28,11 @@ func WithTTL(ttl time.Duration) Option { return Option{func(c *config) { c.ttl =
 // While campaigning, Run waits through outages. When ctx ends, it returns the context's error. It
 // returns at once on a permanent error, such as a wrong password or a missing permission.
 func Run(ctx context.Context, c *sdk.Client, name string, value []byte, lead func(context.Context, *Leadership) error, opts ...Option) error {
+	settings := configure(opts)
 	task := waitqueue.Task{
-		Client: c, ErrorSet: errorSet, Name: prefix(name), TTL: configure(opts).ttl,
-		Acquire: func(ctx context.Context, s *sdk.Session) (*waitqueue.Held, error) {
-			l, err := New(s, name, opts...).Campaign(ctx, value)
-			if err != nil {
-				return nil, err
-			}
-			return l.held, nil
+		Client: c, ErrorSet: errorSet, Name: prefix(name), TTL: settings.ttl, Hooks: settings.hooks,
+		Acquire: func(ctx context.Context, cfg waitqueue.Config) (*waitqueue.Held, error) {
+			return New(cfg.Session, name, opts...).campaign(ctx, cfg, value)
 		},
 		Work: func(ctx context.Context, h *waitqueue.Held) error { return lead(ctx, &Leadership{h}) },
 	}

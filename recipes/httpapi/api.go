@@ -42,7 +42,8 @@ type Config struct {
 
 // API serves the recipes. See the package comment.
 type API struct {
-	cfg Config
+	cfg         Config
+	waitingTime holding.WaitingTime // may be nil
 	// topics caches Topic values. Requests that publish to the same topic then share one value and
 	// do not compete in the store. It combines only those of one caller; see clientinfo.WithCaller.
 	topics    *lru.Cache[topicKey, *topic.Topic]
@@ -65,6 +66,7 @@ func New(ctx context.Context, cfg Config) *API {
 	a := &API{cfg: cfg, server: ctx, joins: fairshare.NewGate(joinsAtOnce), waiters: fairshare.NewUserGate(waitersAtOnce)}
 	a.topics, _ = lru.New[topicKey, *topic.Topic](256) // fails only for a size below 1
 	a.dueSearches, _ = lru.New[string, *holding.DueSearch](256)
+	a.waitingTime = holding.WaitingTimeFrom(ctx)
 	a.producers = newProducers(cfg.Client)
 	a.life, a.stop = context.WithCancel(ctx)
 	return a

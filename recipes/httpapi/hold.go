@@ -168,7 +168,6 @@ func (c *call) holdWhileConnected(ctx context.Context, s *sdk.Session, got acqui
 // await calls the function try, and lets it block for as long as the request's "wait" parameter
 // allows. If the boolean argument of try is false, try must return errBusy instead of blocking.
 func await[T any](ctx context.Context, c *call, try func(ctx context.Context, wait bool) (T, error)) (T, error) {
-	ctx = waitqueue.WithParking(ctx)
 	deadline, limited := c.waitDeadline()
 	if !limited {
 		if c.waiting != nil {

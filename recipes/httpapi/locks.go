@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/recipes/internal/permitqueue"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
-	"github.com/musterhq/muster/recipes/semaphore"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -26,7 +26,9 @@ func (c *call) lock(ctx context.Context) error {
 			if wait {
 				enter = waitqueue.Enter
 			}
-			place, err := enter(ctx, waitqueue.Config{Session: s, Prefix: c.name + "/", Value: c.body, Strict: true})
+			place, err := enter(ctx, waitqueue.Config{
+				Session: s, Prefix: c.name + "/", Value: c.body, Strict: true, Remote: true,
+			})
 			return place, c.busyIf(err, waitqueue.ErrTaken)
 		})
 		if err != nil {
@@ -56,13 +58,11 @@ func (c *call) busyIf(err, busy error) error {
 
 func (c *call) acquirePermits(ctx context.Context) error {
 	return c.grant(ctx, func(s *sdk.Session) (acquired, error) {
-		sem, n := semaphore.New(s, c.name, int(c.numbers[limit])), int(c.numbers[permits])
-		permit, err := await(ctx, c, func(ctx context.Context, wait bool) (*semaphore.Permit, error) {
-			if wait {
-				return sem.Acquire(ctx, n)
-			}
-			permit, err := sem.TryAcquire(ctx, n)
-			return permit, c.busyIf(err, semaphore.ErrBusy)
+		sem, n := permitqueue.New(s, c.name, int(c.numbers[limit])), int(c.numbers[permits])
+		sem.Remote = true
+		permit, err := await(ctx, c, func(ctx context.Context, wait bool) (*waitqueue.Held, error) {
+			permit, err := sem.Acquire(ctx, n, wait)
+			return permit, c.busyIf(err, permitqueue.ErrBusy)
 		})
 		if errors.Is(err, sdk.ErrPermissionDenied) {
 			err = errors.Join(httpx.Errorf(http.StatusForbidden, "permission denied: %s", waitqueue.GrantsFor(c.name)), err)

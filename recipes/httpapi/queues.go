@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/ctxutil"
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/base/option"
 	holding "github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
@@ -34,8 +35,7 @@ type queueStats struct {
 	Waiting   *float64 `json:"waiting_seconds,omitempty" doc:"Longest wait of a ready item since it was due, if known."`
 }
 
-func (c *call) queue() *queue.Queue {
-	var opts []queue.Option
+func (c *call) queue(opts ...queue.Option) *queue.Queue {
 	// If the request has no max_attempts parameter, a nack uses the limit that was set when the
 	// item was claimed.
 	if c.query.Has(maxAttempts.name) {
@@ -61,14 +61,13 @@ func (c *call) waitingSeconds(ctx context.Context, s queue.Stats) *float64 {
 	if s.Ready == 0 {
 		return new(0.0)
 	}
-	source := holding.WaitingTimeFrom(c.server)
-	if source == nil {
+	if c.waitingTime == nil {
 		return nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, holding.WaitingTimeout)
 	defer cancel()
-	seconds, err := source(ctx, c.name)
+	seconds, err := c.waitingTime(ctx, c.name)
 	if err != nil {
 		return nil
 	}
@@ -97,17 +96,16 @@ func (c *call) join(ctx context.Context, q *queue.Queue, s *sdk.Session) (*queue
 		return nil, err
 	}
 	defer leave()
+	return q.Join(ctx, s)
+}
 
+func (c *call) claim(ctx context.Context) error {
 	search, ok := c.dueSearches.Get(c.name)
 	if !ok {
 		search = new(holding.DueSearch)
 		c.dueSearches.Add(c.name, search)
 	}
-	return q.Join(holding.ForOneClaim(ctx, search), s)
-}
-
-func (c *call) claim(ctx context.Context) error {
-	q := c.queue()
+	q := c.queue(option.Internal[queue.Option](holding.OneClaim{Search: search}))
 	err := c.grant(ctx, func(s *sdk.Session) (acquired, error) {
 		consumer, err := c.join(ctx, q, s)
 		if err != nil {

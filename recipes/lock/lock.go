@@ -5,6 +5,8 @@ import (
 	"errors"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/option"
+	"github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -24,17 +26,21 @@ var errorSet = waitqueue.ErrorSet{Recipe: "lock", Lost: ErrNotHeld, Left: ErrUnl
 type Token = sdk.Token
 
 // An Option configures a Mutex.
-type Option struct{ apply func(*Mutex) }
+type Option option.Of[Mutex, hold.Hooks]
 
 // WithEpoch sets the epoch of fencing tokens. Increment the epoch in all clients each time the
 // cluster is restored from a backup without raising its revision.
-func WithEpoch(epoch int64) Option { return Option{func(m *Mutex) { m.epoch = epoch }} }
+func WithEpoch(epoch int64) Option {
+	return option.New[Option](func(m *Mutex) { m.epoch = epoch })
+}
 
 // WithSessionKey makes all locks of one session share the key NAME/LEASE, as etcd's clients and its
 // v3lock service do. A second Lock on the holder's session then succeeds at once. All callers that
 // share the key lose the lock when any of them unlocks, or when the Lock call that created the key
 // is canceled.
-func WithSessionKey() Option { return Option{func(m *Mutex) { m.shared = true }} }
+func WithSessionKey() Option {
+	return option.New[Option](func(m *Mutex) { m.shared = true })
+}
 
 // A Mutex is a named lock that is acquired with a session.
 type Mutex struct {
@@ -50,12 +56,14 @@ type Mutex struct {
 // NewMutex returns the mutex with the given name. It sends no request. The names "a" and "a/" are
 // the same lock; to share it with etcd's clients, spell it as they do.
 func NewMutex(s *sdk.Session, name string, opts ...Option) *Mutex {
+	m, _ := newMutex(s, name, opts)
+	return m
+}
+
+func newMutex(s *sdk.Session, name string, opts []Option) (*Mutex, hold.Hooks) {
 	m := &Mutex{session: s}
 	m.prefix, m.lane = waitqueue.Locate(name)
-	for _, o := range opts {
-		o.apply(m)
-	}
-	return m
+	return m, option.Apply(m, opts)
 }
 
 // Lock blocks until it acquires the lock. Waiters are served in order of arrival. If ctx or the
@@ -63,28 +71,29 @@ func NewMutex(s *sdk.Session, name string, opts ...Option) *Mutex {
 // unreachable for 5 s, the withdrawal continues in the background, for at most ten minutes after
 // the session has ended.
 func (m *Mutex) Lock(ctx context.Context) (*Lock, error) {
-	p, err := waitqueue.Enter(ctx, m.queueConfig())
-	return m.newLock(p, err)
+	return newLock(m.acquire(ctx, waitqueue.Config{Session: m.session}, waitqueue.Enter))
 }
 
 // TryLock acquires the lock if it has no holder or waiter, and returns [ErrLocked] otherwise. It
 // does not wait for the lock.
 func (m *Mutex) TryLock(ctx context.Context) (*Lock, error) {
-	p, err := waitqueue.EnterIfEmpty(ctx, m.queueConfig())
+	return newLock(m.acquire(ctx, waitqueue.Config{Session: m.session}, waitqueue.EnterIfEmpty))
+}
+
+// acquire completes c with the mutex's settings, and passes it to enter.
+func (m *Mutex) acquire(
+	ctx context.Context, c waitqueue.Config, enter func(context.Context, waitqueue.Config) (*waitqueue.Waiter, error),
+) (*waitqueue.Held, error) {
+	c.Prefix, c.Lane, c.Shared = m.prefix, m.lane, m.shared
+	c.Strict, c.Park = true, true
+	p, err := enter(ctx, c)
 	if errors.Is(err, waitqueue.ErrTaken) {
 		return nil, waitqueue.Busy(ErrLocked, m.prefix, err)
 	}
-	return m.newLock(p, err)
+	return errorSet.Hold(p, err, m.prefix, m.epoch)
 }
 
-func (m *Mutex) queueConfig() waitqueue.Config {
-	return waitqueue.Config{
-		Session: m.session, Prefix: m.prefix, Lane: m.lane, Shared: m.shared, Strict: true, Park: true,
-	}
-}
-
-func (m *Mutex) newLock(p *waitqueue.Waiter, err error) (*Lock, error) {
-	h, err := errorSet.Hold(p, err, m.prefix, m.epoch)
+func newLock(h *waitqueue.Held, err error) (*Lock, error) {
 	if err != nil {
 		return nil, err
 	}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
@@ -28,11 +27,9 @@ type Consumer struct {
 	limit  int   // maximum number of attempts per item
 	window window
 
-	dueSearch *hold.DueSearch
-
 	presence        atomic.Pointer[presence]
 	presenceTTL     time.Duration
-	presenceStarted atomic.Bool // set by Join or, for hold.ForOneClaim, by the first wait
+	presenceStarted atomic.Bool // set by Join or, for hold.OneClaim, by the first wait
 
 	claimers atomic.Int32 // number of goroutines claiming without the dispatcher
 	// unanswered counts the claim requests that bypassed the dispatcher and have no reply, either
@@ -85,11 +82,6 @@ func (q *Queue) Join(ctx context.Context, s *sdk.Session) (*Consumer, error) {
 	c.mu.items, c.mu.slots.taken = map[claimID]*Item{}, map[string]chan assignment{}
 	q.observeRevision(r.Header.Revision)
 
-	c.dueSearch = &q.dueSearch
-	shared, oneClaim := hold.OneClaim(ctx)
-	if oneClaim {
-		c.dueSearch = shared
-	}
 	consumers := r.Results[2].Get.Count
 	if consumers < fewConsumers {
 		_ = c.requeueOrphans(ctx, censusOf(r)) // on failure, the items are left to the dispatcher
@@ -98,7 +90,7 @@ func (q *Queue) Join(ctx context.Context, s *sdk.Session) (*Consumer, error) {
 	c.ctx, c.cancel = s.Derive()
 	c.presenceTTL = presenceTTL(consumers)
 	c.presence.Store(&presence{opened: make(chan struct{})})
-	if !oneClaim {
+	if !q.oneClaim {
 		c.startPresence()
 	}
 	return c, nil

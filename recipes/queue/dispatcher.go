@@ -74,7 +74,7 @@ func (c *Consumer) recheckDue(ctx context.Context, n census) {
 	if !retry.Sleep(ctx, recheckDelay) {
 		return
 	}
-	if c.dueSearch.StartFull() {
+	if c.q.dueSearch.StartFull() {
 		n = census{}
 	}
 	for unresolved(c.q.requeueDue(ctx, n)) && retry.Sleep(ctx, recheckDelay) {

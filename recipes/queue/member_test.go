@@ -46,7 +46,7 @@ func runBusy(t *testing.T, name string, test func(*busy)) {
 			inner, wire := recipetest.Wired(t, m.Dial)
 			close(ready)
 			store := m.Client(t)
-			r := &rig{t, wire, store, queue.New(m.Client(t), "q"), queue.New(store, "q")}
+			r := &rig{t, wire, store, nil, queue.New(m.Client(t), "q"), queue.New(store, "q")}
 			test(&busy{rig: r, member: m, handled: map[string]int{}})
 		})
 	})

@@ -11,6 +11,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/musterhq/muster/internal/base/option"
 	"github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/recipes/queue"
@@ -50,7 +51,8 @@ func (r *rig) delay(markers, each int) (names []string) {
 // joinForOneClaim adds a consumer that is no dispatcher, as an HTTP request does.
 func (r *rig) joinForOneClaim(last *hold.DueSearch) *worker {
 	s := recipetest.Session(r.T, r.store)
-	c, err := r.mine.Join(hold.ForOneClaim(r.Context(), last), s)
+	q := queue.New(r.wired, "q", option.Internal[queue.Option](hold.OneClaim{Search: last}))
+	c, err := q.Join(r.Context(), s)
 	r.is(err, nil)
 	r.Cleanup(c.Close)
 	return &worker{Consumer: c, session: s}

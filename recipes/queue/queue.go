@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/option"
 	"github.com/musterhq/muster/internal/client/dispatch"
 	"github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/recipes/internal/expiry"
@@ -34,25 +35,31 @@ var (
 const DefaultMaxAttempts = 10
 
 // An Option configures a Queue. All clients of a queue should use the same options.
-type Option struct{ apply func(*Queue) }
+type Option option.Of[Queue, hold.OneClaim]
 
 // WithMaxAttempts sets the number of attempts after which an item becomes a dead letter. Zero means
 // no limit. The limit of the consumer that made the last claim applies.
 func WithMaxAttempts(n int) Option {
-	return Option{func(q *Queue) { q.maxAttempts, q.hasMaxAttempts = n, true }}
+	return option.New[Option](func(q *Queue) { q.maxAttempts, q.hasMaxAttempts = n, true })
 }
 
 // WithMaxDepth makes Put return [ErrFull] if the queue would have more than n items, not counting
 // dead letters.
-func WithMaxDepth(n int) Option { return Option{func(q *Queue) { q.maxDepth = n }} }
+func WithMaxDepth(n int) Option {
+	return option.New[Option](func(q *Queue) { q.maxDepth = n })
+}
 
 // WithStrictOrder delivers items in exact order, at a cost in throughput. See the package comment.
-func WithStrictOrder() Option { return Option{func(q *Queue) { q.strict = true }} }
+func WithStrictOrder() Option {
+	return option.New[Option](func(q *Queue) { q.strict = true })
+}
 
 // WithWorkTime makes the queue requeue an item that is not acked or extended within d, even if the
 // consumer's session is alive. Use it for work that can hang. By default a claim lasts as long as
 // the session. From its second attempt on, such an item is delayed as by [Work].
-func WithWorkTime(d time.Duration) Option { return Option{func(q *Queue) { q.workTime = d }} }
+func WithWorkTime(d time.Duration) Option {
+	return option.New[Option](func(q *Queue) { q.workTime = d })
+}
 
 // A Queue is a named work queue. Producers and operators use it directly; consumers call
 // [Queue.Join]. Sharing one Queue among goroutines is faster than giving each its own, because
@@ -64,7 +71,8 @@ type Queue struct {
 	merger merger
 	member *dispatch.Client
 
-	dueSearch hold.DueSearch
+	dueSearch *hold.DueSearch
+	oneClaim  bool // see hold.OneClaim
 
 	dispatchHalvings atomic.Int32 // how many times the batch limit was halved after a rejection
 	substituting     atomic.Bool  // a waiting consumer is acting as the dispatcher
@@ -87,8 +95,10 @@ type Queue struct {
 func New(c *sdk.Client, name string, opts ...Option) *Queue {
 	q := &Queue{client: c, prefix: strings.TrimSuffix(name, "/") + "/", leases: expiry.New(c), maxAttempts: DefaultMaxAttempts}
 	q.merger.client, q.member = c, dispatch.NewClient(c, q.prefix)
-	for _, o := range opts {
-		o.apply(q)
+	q.dueSearch = option.Apply(q, opts).Search
+	q.oneClaim = q.dueSearch != nil
+	if !q.oneClaim {
+		q.dueSearch = new(hold.DueSearch)
 	}
 	return q
 }

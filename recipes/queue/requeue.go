@@ -17,13 +17,13 @@ func (c *Consumer) requeueOrphans(ctx context.Context, n census) error {
 			return err
 		}
 	}
-	if n.delayed == 0 || (n.delayed >= manyDelayed && c.dueSearch.IsCurrent(n.delays)) {
+	if n.delayed == 0 || (n.delayed >= manyDelayed && c.q.dueSearch.IsCurrent(n.delays)) {
 		return nil
 	}
 
 	err := c.q.requeueDue(ctx, n)
 	if err == nil {
-		c.dueSearch.Record(n.delays)
+		c.q.dueSearch.Record(n.delays)
 	}
 	return err
 }

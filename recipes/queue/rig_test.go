@@ -31,8 +31,8 @@ const (
 type rig struct {
 	*testing.T
 	*recipetest.Wire
-	store       *sdk.Client
-	mine, other *queue.Queue
+	store, wired *sdk.Client // only wired goes through the Wire
+	mine, other  *queue.Queue
 }
 
 func run(t *testing.T, name string, test func(*rig), opts ...queue.Option) {
@@ -41,7 +41,7 @@ func run(t *testing.T, name string, test func(*rig), opts ...queue.Option) {
 			m := membertest.Open(t)
 			store := m.Client(t)
 			c, wire := recipetest.Wired(t, m.Dial)
-			test(&rig{t, wire, store, queue.New(c, "q", opts...), queue.New(store, "q", opts...)})
+			test(&rig{t, wire, store, c, queue.New(c, "q", opts...), queue.New(store, "q", opts...)})
 		})
 	})
 }

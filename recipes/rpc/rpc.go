@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/client/await"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/recipes/rpc/v3electionpb"
@@ -42,11 +41,6 @@ func Register(r grpc.ServiceRegistrar, client func(context.Context) (*sdk.Client
 func enter(
 	ctx context.Context, c *sdk.Client, grants *waitqueue.Grants, name []byte, lease int64, value []byte, campaign bool,
 ) (*waitqueue.Waiter, int64, error) {
-	// The call gets a new lease that no other call knows. While the call waits, its key can
-	// therefore be attached to a short lease instead (see waitqueue.WithParking).
-	if lease == 0 {
-		ctx = waitqueue.WithParking(await.WithPrivateSession(ctx))
-	}
 	prefix, lane := waitqueue.Locate(string(name))
 	for {
 		opt := sdk.WithSessionLease(lease)
@@ -60,6 +54,8 @@ func enter(
 		p, err := waitqueue.Enter(ctx, waitqueue.Config{
 			Session: s, Prefix: prefix, Lane: lane, Value: value,
 			Shared: true, Borrowed: lease != 0, Strict: true, Grants: grants,
+			// No other call knows a new lease, so the key can wait on a short lease instead.
+			Private: lease == 0, Remote: lease == 0,
 		})
 		// If an earlier call created the key with another value, update the value.
 		if err == nil && campaign && !bytes.Equal(p.Value, value) {

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/client/await"
 	"github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/topiccursor"
@@ -100,9 +99,8 @@ func (t *Topic) Consume(
 		Client: t.client, ErrorSet: turnErrors, Name: c.String(), TTL: c.ttl, Acquire: c.awaitTurn,
 		Work: func(_ context.Context, turn *waitqueue.Held) error { return c.runTurn(ctx, turn) },
 	}
-	waiting := await.WithForeignReport(ctx, func(string) {}) // the keys only look foreign; see awaitTurn
 	for {
-		lost, err := task.Run(waiting)
+		lost, err := task.Run(ctx)
 		switch {
 		case ctx.Err() != nil:
 			return nil
@@ -148,12 +146,12 @@ func (c *consumer) String() string { return strings.TrimSuffix(c.prefix, "/") + 
 // contain that of "a/b". The lane keeps members from taking the keys for a lock's, which they would
 // list, and report as stuck while a standby waits. Its "waiting/" lets them exceed a quota; see
 // keyspace.ClassOfQueue.
-func (c *consumer) awaitTurn(ctx context.Context, s *sdk.Session) (*waitqueue.Held, error) {
+func (c *consumer) awaitTurn(ctx context.Context, cfg waitqueue.Config) (*waitqueue.Held, error) {
 	c.history = cmp.Or(c.history, c.client.History())
-	w, err := waitqueue.Enter(ctx, waitqueue.Config{
-		Session: s, Prefix: c.prefix + "turns/" + url.PathEscape(c.name) + "/",
-		Lane: "waiting/consumer-", Strict: true,
-	})
+	cfg.Prefix, cfg.Lane = c.prefix+"turns/"+url.PathEscape(c.name)+"/", "waiting/consumer-"
+	cfg.Strict = true
+	cfg.Foreign = nil // the lane makes all keys look foreign
+	w, err := waitqueue.Enter(ctx, cfg)
 	return turnErrors.Hold(w, err, c.String(), 0)
 }
 

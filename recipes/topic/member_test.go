@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/musterhq/muster/internal/base/option"
 	"github.com/musterhq/muster/internal/client/dispatch"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
@@ -37,9 +38,10 @@ func openSite(t *testing.T, opts ...topic.Option) *site {
 		dispatch.Register(r, dispatch.Config{
 			Client: func(context.Context) (*sdk.Client, error) { <-ready; return inner, nil },
 			Caller: func(context.Context) any { return nil },
-			Topic: func(c *sdk.Client, s dispatch.TopicSpec) dispatch.Publisher {
-				return topic.New(c, s.Prefix,
+			Topic: func(c *sdk.Client, s dispatch.TopicSpec) (p dispatch.Publisher) {
+				topic.New(c, s.Prefix, option.Internal[topic.Option](&p),
 					topic.WithMaxCount(s.MaxCount), topic.WithMaxBytes(s.MaxBytes), topic.WithMaxAge(s.MaxAge))
+				return p
 			},
 		})
 	})

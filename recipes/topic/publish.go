@@ -25,13 +25,18 @@ const maxBatch = 100
 //
 // Concurrent calls on one Topic share transactions, so goroutines should share the Topic.
 func (t *Topic) Publish(ctx context.Context, values ...[]byte) (int64, error) {
+	return t.publish(ctx, nil, values)
+}
+
+// publish is a [dispatch.Publisher]. The receipt is nil unless a member publishes for a client.
+func (t *Topic) publish(ctx context.Context, receipt *dispatch.Receipt, values [][]byte) (int64, error) {
 	if len(values) > maxBatch {
 		return 0, t.describe(fmt.Errorf("%w: %d; publish %d at most", ErrTooMany, len(values), maxBatch))
 	}
 	caller, known := clientinfo.Caller(ctx, t.client.Conn())
 	seq, err := t.do(&call{ //nolint:contextcheck // the call holds ctx, because another goroutine may write it
 		ctx: ctx, values: values, size: entry{Values: values}.size(), done: make(chan struct{}),
-		caller: caller, alone: !known || len(values) == 0, receipt: dispatch.ReceiptFrom(ctx),
+		caller: caller, alone: !known || len(values) == 0, receipt: receipt,
 	})
 	return seq, t.describe(err)
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/option"
 	"github.com/musterhq/muster/internal/client/dispatch"
 	"github.com/musterhq/muster/recipes/internal/expiry"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
@@ -22,17 +23,23 @@ var (
 
 // An Option configures a Topic. Each publisher applies its own limits when it publishes.
 // Subscribers need none.
-type Option struct{ apply func(*Topic) }
+type Option option.Of[Topic, *dispatch.Publisher]
 
 // WithMaxCount keeps the last n messages.
-func WithMaxCount(n int64) Option { return Option{func(t *Topic) { t.maxCount = n }} }
+func WithMaxCount(n int64) Option {
+	return option.New[Option](func(t *Topic) { t.maxCount = n })
+}
 
 // WithMaxBytes limits the total size of the retained messages to n bytes. Trimming may remove up to
 // n/8 bytes more than necessary.
-func WithMaxBytes(n int64) Option { return Option{func(t *Topic) { t.maxBytes = n }} }
+func WithMaxBytes(n int64) Option {
+	return option.New[Option](func(t *Topic) { t.maxBytes = n })
+}
 
 // WithMaxAge keeps messages for d by the server's clock, and up to a tenth longer.
-func WithMaxAge(d time.Duration) Option { return Option{func(t *Topic) { t.maxAge = d }} }
+func WithMaxAge(d time.Duration) Option {
+	return option.New[Option](func(t *Topic) { t.maxAge = d })
+}
 
 // A Topic is a named sequence of messages. It uses these keys:
 //
@@ -84,8 +91,8 @@ type Topic struct {
 // ignored.
 func New(c *sdk.Client, name string, opts ...Option) *Topic {
 	t := &Topic{client: c, prefix: strings.TrimSuffix(name, "/") + "/", leases: expiry.New(c)}
-	for _, o := range opts {
-		o.apply(t)
+	if publisher := option.Apply(t, opts); publisher != nil {
+		*publisher = t.publish
 	}
 	t.member = dispatch.NewTopicClient(c, dispatch.TopicSpec{
 		Prefix: t.prefix, MaxCount: t.maxCount, MaxBytes: t.maxBytes, MaxAge: t.maxAge,

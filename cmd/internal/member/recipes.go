@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/cmd/internal/inspect"
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/base/option"
 	"github.com/musterhq/muster/internal/client/dispatch"
 	"github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/internal/keyspace"
@@ -92,9 +93,10 @@ func mountRecipes(cfg *server.Config) {
 	})
 }
 
-func newPublisher(c *sdk.Client, s dispatch.TopicSpec) dispatch.Publisher {
-	return topic.New(c, s.Prefix,
+func newPublisher(c *sdk.Client, s dispatch.TopicSpec) (p dispatch.Publisher) {
+	topic.New(c, s.Prefix, option.Internal[topic.Option](&p),
 		topic.WithMaxCount(s.MaxCount), topic.WithMaxBytes(s.MaxBytes), topic.WithMaxAge(s.MaxAge))
+	return p
 }
 
 // serveRecipes serves the recipes over HTTP until ctx ends.

@@ -30,15 +30,3 @@ func Event(ctx context.Context, c *sdk.Client, key string, after int64, matches 
 
 // ErrUnrelated means that a key under a recipe's prefix was not written by the recipe.
 var ErrUnrelated = errors.New("blocked by an unrelated key")
-
-type privateKey struct{}
-
-// WithPrivateSession returns a context that marks the call's session as private. The caller
-// promises to use the session only for this call, and to close it when the call fails or the call's
-// key is released. No other call can then share the waiter's key, NAME/LEASE.
-func WithPrivateSession(ctx context.Context) context.Context {
-	return context.WithValue(ctx, privateKey{}, true)
-}
-
-// HasPrivateSession reports whether ctx comes from [WithPrivateSession].
-func HasPrivateSession(ctx context.Context) bool { return ctx.Value(privateKey{}) != nil }

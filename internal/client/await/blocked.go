@@ -1,7 +1,6 @@
 package await
 
 import (
-	"context"
 	"fmt"
 	"strings"
 
@@ -29,22 +28,4 @@ func IsNested(prefix, key string) bool {
 // waiters. As in etcd, such a key blocks them anyway.
 func IsForeign(prefix, key string) bool {
 	return IsNested(prefix, key) || keyspace.WaiterLease(key) == 0
-}
-
-type foreignKey struct{}
-
-// WithForeignReport returns a context whose waiters call report before they wait for a foreign key. It
-// does not replace a function that ctx already has.
-func WithForeignReport(ctx context.Context, report func(key string)) context.Context {
-	if ctx.Value(foreignKey{}) != nil {
-		return ctx
-	}
-	return context.WithValue(ctx, foreignKey{}, report)
-}
-
-// ReportForeign calls the function of [WithForeignReport] if the key is foreign.
-func ReportForeign(ctx context.Context, prefix, key string) {
-	if report, ok := ctx.Value(foreignKey{}).(func(string)); ok && IsForeign(prefix, key) {
-		report(key)
-	}
 }

@@ -82,11 +82,11 @@ func splitMessages(b []byte) (messages [][]byte) {
 	return messages
 }
 
-// A Publisher is a topic.Topic. If the context of a call has a [Receipt], it writes that together
-// with the messages, and returns [ErrDeclined] if other writers keep winning.
-type Publisher interface {
-	Publish(ctx context.Context, values ...[]byte) (int64, error)
-}
+// A Publisher publishes messages to a topic, and writes the receipt together with them. It returns
+// the number of the last message, or [ErrDeclined] if other writers keep winning.
+//
+// A *Publisher is the internal option of topic.New, which stores the new topic's Publisher there.
+type Publisher func(ctx context.Context, receipt *Receipt, values [][]byte) (int64, error)
 
 // A Receipt is the key that records a publication that a member makes for a client.
 type Receipt struct {
@@ -94,15 +94,6 @@ type Receipt struct {
 	Lease int64
 	// Rev is set by the Publisher, to the revision of the write or a later one.
 	Rev int64
-}
-
-type receiptKey struct{}
-
-// ReceiptFrom returns the receipt that a publication must write, or nil. It travels in the context,
-// because package topic exports nothing that only a member needs.
-func ReceiptFrom(ctx context.Context) *Receipt {
-	r, _ := ctx.Value(receiptKey{}).(*Receipt)
-	return r
 }
 
 // topicService serves the streams of topics.
@@ -129,7 +120,7 @@ func (s *server) dominates(g *sharedExecutor) bool {
 }
 
 // topicGroup executes the requests of one caller for one TopicSpec. Its Publisher combines them.
-type topicGroup struct{ topic Publisher }
+type topicGroup struct{ publish Publisher }
 
 // add blocks until it has answered c.
 func (g *topicGroup) add(c *call) {
@@ -138,8 +129,7 @@ func (g *topicGroup) add(c *call) {
 	}
 
 	receipt := &Receipt{ID: c.ID, Lease: c.Lease}
-	ctx := context.WithValue(clientinfo.WithCaller(c.peer.ctx, g), receiptKey{}, receipt)
-	seq, err := g.topic.Publish(ctx, splitMessages(c.Value)...)
+	seq, err := g.publish(clientinfo.WithCaller(c.peer.ctx, g), receipt, splitMessages(c.Value))
 	switch {
 	case err == nil:
 		c.answer(executed, Result{Rev: receipt.Rev, Value: strconv.AppendInt(nil, seq, 10)})

@@ -16,10 +16,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// counter is a Publisher that returns the number of messages in each call.
-type counter struct{}
-
-func (counter) Publish(_ context.Context, values ...[]byte) (int64, error) {
+// countMessages is a Publisher that returns the number of messages in each call.
+func countMessages(_ context.Context, _ *Receipt, values [][]byte) (int64, error) {
 	return int64(len(values)), nil
 }
 
@@ -56,7 +54,7 @@ func TestTopicStreamChecksItsInput(t *testing.T) {
 					Register(s, Config{
 						Client: func(context.Context) (*sdk.Client, error) { return <-stores, nil },
 						Caller: func(context.Context) any { return nil },
-						Topic:  func(*sdk.Client, TopicSpec) Publisher { return counter{} },
+						Topic:  func(*sdk.Client, TopicSpec) Publisher { return countMessages },
 					})
 				}).Client(t)
 				stores <- store

@@ -15,42 +15,36 @@ import (
 // closeTime limits the wait for the revocation of a lease.
 const closeTime = 5 * time.Second
 
-// Hooks let a command report the errors that [Run] handles. Both functions must be set.
+// Hooks let a command report what happens while it waits. Each function may be nil. Hooks are the
+// internal option of lock.Do and election.Run.
 type Hooks struct {
-	// Retry reports whether to wait again after err.
+	// Retry reports whether [Run] may wait again after err. By default it may.
 	Retry func(err error) bool
-	// NotRevoked is called if the lease of s is left to expire.
+	// NotRevoked is called if [Run] leaves the lease of s to expire.
 	NotRevoked func(s *sdk.Session, err error)
-}
-
-type hooksKey struct{}
-
-// WithHooks returns a context that makes Run call h.
-func WithHooks(ctx context.Context, h Hooks) context.Context {
-	return context.WithValue(ctx, hooksKey{}, h)
-}
-
-func hooksOf(ctx context.Context) Hooks {
-	if h, ok := ctx.Value(hooksKey{}).(Hooks); ok {
-		return h
-	}
-	return Hooks{Retry: func(error) bool { return true }, NotRevoked: func(*sdk.Session, error) {}}
+	// Foreign is called before a recipe waits for a key of another name; see await.IsForeign. By
+	// default that is logged.
+	Foreign func(key string)
 }
 
 // Run calls use with a new session, and closes the session afterwards, even if use panics. It
 // starts over if use asks for that or the cluster is unavailable, until ctx ends. It returns the
 // last error. A zero ttl means the SDK's default.
-func Run(ctx context.Context, c *sdk.Client, ttl time.Duration, use func(*sdk.Session) (again bool, err error)) error {
+func Run(
+	ctx context.Context, c *sdk.Client, ttl time.Duration, h Hooks, use func(*sdk.Session) (again bool, err error),
+) error {
 	backoff := retry.Jittered(100*time.Millisecond, time.Second)
 	for {
-		again, err := attempt(ctx, c, ttl, use)
-		if !again || ctx.Err() != nil || !hooksOf(ctx).Retry(err) || !backoff.Wait(ctx) {
+		again, err := attempt(ctx, c, ttl, h, use)
+		if !again || ctx.Err() != nil || (h.Retry != nil && !h.Retry(err)) || !backoff.Wait(ctx) {
 			return err
 		}
 	}
 }
 
-func attempt(ctx context.Context, c *sdk.Client, ttl time.Duration, use func(*sdk.Session) (bool, error)) (again bool, err error) {
+func attempt(
+	ctx context.Context, c *sdk.Client, ttl time.Duration, h Hooks, use func(*sdk.Session) (bool, error),
+) (again bool, err error) {
 	var opts []sdk.SessionOption
 	if ttl != 0 {
 		opts = append(opts, sdk.WithTTL(ttl))
@@ -65,8 +59,8 @@ func attempt(ctx context.Context, c *sdk.Client, ttl time.Duration, use func(*sd
 		}
 		ctx, cancel := context.WithTimeout(ctx, min(closeTime, time.Until(s.Deadline())))
 		defer cancel()
-		if err := s.Close(ctx); err != nil {
-			hooksOf(ctx).NotRevoked(s, err)
+		if err := s.Close(ctx); err != nil && h.NotRevoked != nil {
+			h.NotRevoked(s, err)
 		}
 	}()
 	return use(s)
@@ -83,7 +77,8 @@ func Session(ctx context.Context) *sdk.Session {
 
 type blamelessKey struct{}
 
-// Blameless returns a context with which a queue item's Nack never makes a dead letter.
+// Blameless returns a context with which a queue item's Nack never makes a dead letter. It
+// travels in the context because it differs from call to call, and Nack takes no options.
 func Blameless(ctx context.Context) context.Context {
 	return context.WithValue(ctx, blamelessKey{}, true)
 }

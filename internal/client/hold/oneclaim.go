@@ -1,24 +1,16 @@
 package hold
 
 import (
-	"context"
 	"sync"
 	"time"
 )
 
-type oneClaimKey struct{}
-
-// ForOneClaim returns a context with which a queue's Join creates a consumer for a single claim.
-// That consumer campaigns for the dispatcher's role only if it has to wait. Its session must end
-// with the claim, or at once if there is none. Consumers of the same queue may share last.
-func ForOneClaim(ctx context.Context, last *DueSearch) context.Context {
-	return context.WithValue(ctx, oneClaimKey{}, last)
-}
-
-// OneClaim reports whether ctx comes from [ForOneClaim], and returns that function's argument.
-func OneClaim(ctx context.Context) (last *DueSearch, ok bool) {
-	last, ok = ctx.Value(oneClaimKey{}).(*DueSearch)
-	return last, ok
+// OneClaim is the internal option of queue.New. If Search is set, each consumer of the queue is for
+// a single claim, and campaigns for the dispatcher's role only if it has to wait. Its session must
+// end with the claim, or at once if there is none.
+type OneClaim struct {
+	// Search may be shared by all Queue values with the same name.
+	Search *DueSearch
 }
 
 // dueSearchTime bounds how long a new delay can hide the end of another from a [DueSearch].

@@ -15,6 +15,7 @@ type WaitingTime func(ctx context.Context, queue string) (float64, error)
 type waitingTimeKey struct{}
 
 // WithWaitingTime returns a context for httpapi.New, whose queue statistics then include that time.
+// It travels in the context because New takes no options, and its Config is a released type.
 func WithWaitingTime(ctx context.Context, source WaitingTime) context.Context {
 	return context.WithValue(ctx, waitingTimeKey{}, source)
 }

@@ -13,7 +13,7 @@ import (
 // returned function delivers the delayed request and reports whether the key was created.
 func (p *Waiter) DelayCreation() func(context.Context) (bool, error) {
 	p.doubts++
-	late := newWaiter(context.Background(), p.cfg)
+	late := newWaiter(p.cfg)
 	late.Key, late.fence = p.Key, p.fence
 	return func(ctx context.Context) (bool, error) {
 		late.Rev = 0

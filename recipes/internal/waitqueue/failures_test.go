@@ -198,7 +198,8 @@ func TestAParkedWaiterDiesWithItsServerOrGetsItsLeaseBack(t *testing.T) {
 		first, dead, living := must.Have(waitqueue.Enter(t.Context(), config(c)))(t), config(dying), config(c)
 		served := make(chan error, 2)
 		for _, cfg := range []waitqueue.Config{dead, living} {
-			go func() { _, err := waitqueue.Enter(waitqueue.WithParking(t.Context()), cfg); served <- err }()
+			cfg.Remote = true
+			go func() { _, err := waitqueue.Enter(t.Context(), cfg); served <- err }()
 			<-time.After(3 * waitqueue.ParkTTL)
 		}
 		dying.Close()

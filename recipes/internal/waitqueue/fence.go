@@ -52,8 +52,8 @@ func siblingKey(prefix, suffix string) string {
 // fenceKey returns the fence key for the named waiter key. While the fence key exists, a delayed
 // request cannot create the waiter key. fenceKey returns "" if the user may not read the fence key,
 // or if revoking the session's lease will block delayed requests anyway.
-func fenceKey(ctx context.Context, c Config, name string) string {
-	if hasNarrowGrant(c) || isRemote(ctx) || await.HasPrivateSession(ctx) {
+func fenceKey(c Config, name string) string {
+	if hasNarrowGrant(c) || c.Remote || c.Private {
 		return ""
 	}
 	return siblingKey(c.Prefix, name)

@@ -9,7 +9,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/client/await"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
@@ -37,7 +36,7 @@ func TestAWaiterGetsItsTurnInAFullStore(t *testing.T) {
 				ctx, cfg := t.Context(), waitqueue.Config{Session: longSession(t, c), Prefix: "job/", Park: true}
 				switch event {
 				case "remote":
-					ctx = waitqueue.WithParking(ctx)
+					cfg.Remote = true
 				case "large value":
 					cfg.Value = make([]byte, keyspace.MaxParked)
 				case "parking refused":
@@ -74,7 +73,8 @@ func TestTheKeyOfAPrivateSessionIsParkedAndNotReused(t *testing.T) {
 			Session: longSession(t, c), Prefix: "job/",
 		}))(t)
 		s := longSession(t, remote)
-		call := enterLater(await.WithPrivateSession(t.Context()), waitqueue.Config{Session: s, Prefix: "job/", Shared: true, Park: true})
+		cfg := waitqueue.Config{Session: s, Prefix: "job/", Shared: true, Park: true, Private: true}
+		call := enterLater(t.Context(), cfg)
 		<-time.After(time.Minute)
 		key := fmt.Sprintf("job/%x", s.Lease())
 		if kv, _ := must.Have(c.Get(t.Context(), key))(t).First(); waitqueue.SessionLease(kv) != s.Lease() {

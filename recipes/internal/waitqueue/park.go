@@ -22,20 +22,6 @@ const parkDelay = 20 * time.Millisecond
 // errExpired means that a waiter lost its place because its short lease was not renewed in time.
 var errExpired = errors.New("the waiter's key expired because its lease was not renewed in time")
 
-type remoteKey struct{}
-
-// WithParking returns a context for a server that waits on behalf of a remote caller. With this
-// context, [Enter] parks the key as if Config.Park were set. The key gets a short lease of its own,
-// because the server's client acts for many users.
-//
-// The server must have granted the session's lease for this one request, and must revoke that lease
-// if the request fails.
-func WithParking(ctx context.Context) context.Context {
-	return context.WithValue(ctx, remoteKey{}, true)
-}
-
-func isRemote(ctx context.Context) bool { return ctx.Value(remoteKey{}) != nil }
-
 // parking is the state of a key that waits on a short lease.
 type parking struct {
 	due     time.Time       // when to park the key or write a mark for it
@@ -51,7 +37,7 @@ type parking struct {
 // watch runs, Block moves the key to a short lease or writes a mark for it. If that write must be
 // retried, Block returns nil early.
 func (p *Waiter) Block(ctx context.Context, watch func(context.Context) error) error {
-	if p.cfg.Session.TTL() <= ParkTTL || !p.cfg.Park && !p.cfg.Borrowed && !isRemote(ctx) {
+	if p.cfg.Session.TTL() <= ParkTTL || (!p.cfg.Park && !p.cfg.Borrowed && !p.cfg.Remote) {
 		return watch(ctx)
 	}
 	if p.parking.due.IsZero() {
@@ -126,7 +112,7 @@ func (p *Waiter) park(ctx context.Context) error {
 		p.unpark()
 	}
 	if k.lease == nil {
-		lease, err := useShortLease(ctx, leaseUser{client: c}, isRemote(ctx) || !clientinfo.Allowed(ctx, c.Conn()))
+		lease, err := useShortLease(ctx, leaseUser{client: c}, p.cfg.Remote || !clientinfo.Allowed(ctx, c.Conn()))
 		if err != nil {
 			return err
 		}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/musterhq/muster/internal/base/ctxutil"
 	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/client/await"
 	"github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/sdk"
 )
@@ -23,8 +22,10 @@ type Task struct {
 	ErrorSet ErrorSet
 	Name     string
 	TTL      time.Duration // TTL of the session; zero means the SDK's default
-	// Acquire waits until the key is held.
-	Acquire func(context.Context, *sdk.Session) (*Held, error)
+	Hooks    hold.Hooks
+	// Acquire completes a Config that has Session, Private and Foreign set, and waits until the key
+	// is held.
+	Acquire func(context.Context, Config) (*Held, error)
 	// Work is called with a context that ends when the caller's context ends or when the key is
 	// lost.
 	Work func(context.Context, *Held) error
@@ -38,7 +39,7 @@ type Task struct {
 func (t Task) Run(ctx context.Context) (lost, err error) {
 	var started bool
 	var attemptErr error
-	err = hold.Run(ctx, t.Client, t.TTL, func(s *sdk.Session) (again bool, err error) {
+	err = hold.Run(ctx, t.Client, t.TTL, t.Hooks, func(s *sdk.Session) (again bool, err error) {
 		started, lost, attemptErr = t.attempt(ctx, s)
 		return !started && (hold.IsOutage(attemptErr) || errors.Is(attemptErr, t.ErrorSet.Lost)), attemptErr
 	})
@@ -60,10 +61,13 @@ func (t Task) Backoff(ctx context.Context) error {
 }
 
 func (t Task) attempt(ctx context.Context, s *sdk.Session) (started bool, lost, err error) {
-	acquiring := await.WithForeignReport(await.WithPrivateSession(ctx), func(key string) {
-		slog.WarnContext(ctx, "waiting for a key that belongs to another name", "name", t.Name, "key", key)
-	})
-	h, err := t.Acquire(acquiring, s)
+	c := Config{Session: s, Private: true, Foreign: t.Hooks.Foreign}
+	if c.Foreign == nil {
+		c.Foreign = func(key string) {
+			slog.WarnContext(ctx, "waiting for a key that belongs to another name", "name", t.Name, "key", key)
+		}
+	}
+	h, err := t.Acquire(ctx, c)
 	if err != nil {
 		return false, nil, err
 	}

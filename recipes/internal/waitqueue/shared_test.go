@@ -59,7 +59,9 @@ func TestACallGetsASharedKeyAfterAnotherGaveUp(t *testing.T) {
 			contexts := []context.Context{t.Context(), t.Context()}
 			ctx, cancel := context.WithCancel(t.Context())
 			contexts[quitter] = ctx
-			calls := []<-chan error{enterLater(waitqueue.WithParking(contexts[0]), cfg), enterLater(waitqueue.WithParking(contexts[1]), cfg)}
+			remote := cfg
+			remote.Remote = true
+			calls := []<-chan error{enterLater(contexts[0], remote), enterLater(contexts[1], remote)}
 			for _, kv := range must.Have(c.Get(t.Context(), "job/", sdk.WithPrefix()))(t).KVs {
 				if kv.Key != holder.Key && kv.Lease != s.Lease() {
 					t.Errorf("the waiting key has lease %x; want the caller's", kv.Lease)
@@ -116,7 +118,7 @@ func TestObserversReportTheSessionLeaseOfAParkedKey(t *testing.T) {
 		}))(t)
 		s := must.Have(sdk.NewSession(t.Context(), dying, sdk.WithTTL(time.Hour)))(t)
 		defer s.Orphan()
-		waiter := enterLater(waitqueue.WithParking(t.Context()), waitqueue.Config{Session: s, Prefix: "job/"})
+		waiter := enterLater(t.Context(), waitqueue.Config{Session: s, Prefix: "job/", Remote: true})
 		dying.Close() // the waiter's key stays in the queue after its client is gone
 		<-waiter
 		if err := holder.Leave(t.Context()); err != nil {

@@ -38,13 +38,13 @@ func (p *Waiter) wait(ctx context.Context) error {
 				return err
 			}
 			if head.Key != ahead.Key {
-				await.ReportForeign(ctx, p.cfg.Prefix, head.Key)
+				p.reportForeign(head.Key)
 			}
 		}
 		if err := CheckLeased(ahead); err != nil && p.cfg.Strict {
 			return err
 		}
-		await.ReportForeign(ctx, p.cfg.Prefix, ahead.Key)
+		p.reportForeign(ahead.Key)
 		err = p.Block(ctx, func(ctx context.Context) error {
 			return AwaitRelease(ctx, p.cfg.Session.Client(), ahead, r.Header.Revision)
 		})
@@ -56,6 +56,12 @@ func (p *Waiter) wait(ctx context.Context) error {
 				return err
 			}
 		}
+	}
+}
+
+func (p *Waiter) reportForeign(key string) {
+	if p.cfg.Foreign != nil && await.IsForeign(p.cfg.Prefix, key) {
+		p.cfg.Foreign(key)
 	}
 }
 

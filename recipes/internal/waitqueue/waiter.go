@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/ctxutil"
-	"github.com/musterhq/muster/internal/client/await"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
@@ -48,6 +47,16 @@ type Config struct {
 	// that is disconnected or loses its permission then blocks others only for ParkTTL, instead of
 	// for its session's TTL.
 	Park bool
+	// Private means that the caller uses the session only for this call, and closes it when the call
+	// fails or the key is released. No other call can then share the waiter's key, NAME/LEASE.
+	Private bool
+	// Remote means that a server waits on behalf of a remote caller. It implies Park, and the key
+	// gets a short lease of its own, because the server's client acts for many users. The server
+	// must have granted the session's lease for this one request, and must revoke it if that fails.
+	Remote bool
+	// Foreign, if set, is called before the default way of waiting blocks on a key of another name;
+	// see await.IsForeign.
+	Foreign func(key string)
 }
 
 // A Waiter is one key in the wait queue.
@@ -83,16 +92,16 @@ type Waiter struct {
 	missing  atomic.Bool  // the first attempt to delete the key found that it was already gone
 }
 
-func newWaiter(ctx context.Context, c Config) *Waiter {
+func newWaiter(c Config) *Waiter {
 	p := &Waiter{cfg: c, lease: c.Session.Lease()}
 	if c.Shared {
 		p.Key, _ = c.sharedKeys()
 		// A private session is used by only one call, so its key is not really shared.
-		p.cfg.Shared = !await.HasPrivateSession(ctx)
+		p.cfg.Shared = !c.Private
 		return p
 	}
 	name := Nonce(c.Session)
-	p.Key, p.fence = c.Prefix+c.Lane+name, fenceKey(ctx, c, name)
+	p.Key, p.fence = c.Prefix+c.Lane+name, fenceKey(c, name)
 	return p
 }
 
@@ -123,7 +132,7 @@ func SkipWait(context.Context, *Waiter) error { return nil }
 // that case Enter returns sdk.ErrSessionLost.
 func Enter(ctx context.Context, c Config) (*Waiter, error) {
 	for {
-		p := newWaiter(ctx, c)
+		p := newWaiter(c)
 		served, err := p.acquire(ctx, func(ctx context.Context) error {
 			for {
 				err := p.enter(ctx)
@@ -188,7 +197,7 @@ func (p *Waiter) adopt(ctx context.Context) error {
 // ErrTaken and changes nothing.
 func EnterIfEmpty(ctx context.Context, c Config) (*Waiter, error) {
 	c.NoWait = true
-	p := newWaiter(ctx, c)
+	p := newWaiter(c)
 	return p.acquire(ctx, func(ctx context.Context) error {
 		if err := p.create(ctx, sdk.CmpCreate(c.Prefix+c.WaitsFor, "=", 0).WithPrefix()); err != nil {
 			return err

@@ -9,6 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/base/option"
+	"github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/sdk"
 )
@@ -48,8 +50,9 @@ SIGHUP. A terminal that closes ends both.`,
 			if listen {
 				return v.observe(ctx, args[0])
 			}
-			return h.run(ctx, func(ctx context.Context, client *sdk.Client) error {
-				return h.campaign(ctx, client, args[0], args[1], time.Duration(ttl)*time.Second)
+			return h.run(ctx, func(ctx context.Context, client *sdk.Client, hooks hold.Hooks) error {
+				return h.campaign(ctx, client, args[0], args[1], election.WithSessionKey(),
+					election.WithTTL(time.Duration(ttl)*time.Second), option.Internal[election.Option](hooks))
 			})
 		}),
 	}
@@ -59,7 +62,7 @@ SIGHUP. A terminal that closes ends both.`,
 }
 
 // campaign uses the leadership once, and again each time that a job is stopped by its loss.
-func (h *holder) campaign(ctx context.Context, client *sdk.Client, name, value string, ttl time.Duration) error {
+func (h *holder) campaign(ctx context.Context, client *sdk.Client, name, value string, opts ...election.Option) error {
 	campaigning, finish := context.WithCancel(ctx)
 	defer finish()
 	if len(h.argv) > 0 {
@@ -75,7 +78,7 @@ func (h *holder) campaign(ctx context.Context, client *sdk.Client, name, value s
 		fmt.Fprintf(h.err, "Warning: %s; campaigning again\n", message(err))
 		h.used = false
 		return err
-	}, election.WithSessionKey(), election.WithTTL(ttl))
+	}, opts...)
 	if h.used {
 		return h.result
 	}

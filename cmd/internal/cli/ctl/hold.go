@@ -8,7 +8,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/client/await"
 	"github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/sdk"
 )
@@ -26,12 +25,12 @@ type holder struct {
 }
 
 // run calls recipe, which must acquire the resource and pass it to h.use with the same context.
-func (h *holder) run(ctx context.Context, recipe func(context.Context, *sdk.Client) error) error {
+func (h *holder) run(ctx context.Context, recipe func(context.Context, *sdk.Client, hold.Hooks) error) error {
 	ctx, stop := h.interruptible(ctx)
 	defer stop()
 	client, err := h.open(ctx)
 	if err == nil {
-		err = recipe(h.withWarnings(ctx, !h.noWait), client)
+		err = recipe(ctx, client, h.waitHooks(!h.noWait))
 	}
 	switch {
 	case !h.used:
@@ -44,8 +43,8 @@ func (h *holder) run(ctx context.Context, recipe func(context.Context, *sdk.Clie
 
 // acquire is like run, for a recipe that does not manage its own session.
 func (h *holder) acquire(ctx context.Context, ttl int, wait func(context.Context, *sdk.Session) (held, error)) error {
-	return h.run(ctx, func(ctx context.Context, client *sdk.Client) error {
-		return hold.Run(ctx, client, time.Duration(ttl)*time.Second, func(s *sdk.Session) (again bool, err error) {
+	return h.run(ctx, func(ctx context.Context, client *sdk.Client, hooks hold.Hooks) error {
+		return hold.Run(ctx, client, time.Duration(ttl)*time.Second, hooks, func(s *sdk.Session) (bool, error) {
 			resource, err := wait(ctx, s)
 			if err != nil {
 				return hold.IsOutage(err), err
@@ -86,14 +85,14 @@ func (h *holder) keep(ctx context.Context, r held) error {
 
 const adviceNames = "every key under NAME/ blocks NAME, so use a name that has no other keys below it"
 
-// withWarnings returns a context in which recipes warn of foreign keys and of outages. Unless wait is
+// waitHooks returns hooks with which recipes warn of foreign keys and of outages. Unless wait is
 // set, they give up in an outage.
-func (v *invocation) withWarnings(ctx context.Context, wait bool) context.Context {
-	ctx = await.WithForeignReport(ctx, func(key string) {
-		fmt.Fprintf(v.err, "Warning: waiting for the key %q, which belongs to another name; %s\n", key, adviceNames)
-	})
+func (v *invocation) waitHooks(wait bool) hold.Hooks {
 	warned := false
-	return hold.WithHooks(ctx, hold.Hooks{
+	return hold.Hooks{
+		Foreign: func(key string) {
+			fmt.Fprintf(v.err, "Warning: waiting for the key %q, which belongs to another name; %s\n", key, adviceNames)
+		},
 		Retry: func(err error) bool {
 			again := wait && hold.IsOutage(err) && v.g.disowned() == nil
 			if again && (!warned || errors.Is(err, sdk.ErrSessionLost)) {
@@ -105,7 +104,7 @@ func (v *invocation) withWarnings(ctx context.Context, wait bool) context.Contex
 		NotRevoked: func(s *sdk.Session, err error) {
 			fmt.Fprintf(v.err, "Warning: lease %016x was not revoked (%s); it expires within %v\n", s.Lease(), message(err), s.TTL())
 		},
-	})
+	}
 }
 
 func (v *invocation) warnWaiting(err error) {

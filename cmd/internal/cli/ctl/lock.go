@@ -12,8 +12,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/cmd/internal/support/terminal"
+	"github.com/musterhq/muster/internal/base/option"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/client/await"
+	"github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/sdk"
@@ -66,7 +68,8 @@ COMMAND inherits standard input. If it has flags, put '--' before it.`,
 			if h.noWait {
 				opts = append(opts, lock.WithNoWait())
 			}
-			err := h.run(ctx, func(ctx context.Context, client *sdk.Client) error {
+			err := h.run(ctx, func(ctx context.Context, client *sdk.Client, hooks hold.Hooks) error {
+				opts = append(opts, option.Internal[lock.Option](hooks))
 				return lock.Do(ctx, client, args[0], func(_ context.Context, l *lock.Lock) error {
 					if len(h.argv) == 0 && v.results.terminal {
 						v.announceLock(args[0])

@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/base/option"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/recipes/queue"
@@ -78,11 +79,12 @@ death in a row, up to 5 minutes.`,
 			if err != nil {
 				return err
 			}
-			q := queue.New(client, t.name, queue.WithMaxAttempts(t.maxAttempts))
+			limit := queue.WithMaxAttempts(t.maxAttempts)
 			if t.noWait {
-				return t.takeIfReady(ctx, q)
+				once := option.Internal[queue.Option](hold.OneClaim{Search: new(hold.DueSearch)})
+				return t.takeIfReady(ctx, queue.New(client, t.name, limit, once))
 			}
-			return t.work(ctx, q)
+			return t.work(ctx, queue.New(client, t.name, limit))
 		}),
 	}
 	f := cmd.Flags()
@@ -142,8 +144,9 @@ func (t *queueWorker) work(ctx context.Context, q *queue.Queue) error {
 
 // takeIfReady processes one item, and fails if none is ready.
 func (t *queueWorker) takeIfReady(ctx context.Context, q *queue.Queue) error {
-	return hold.Run(t.withWarnings(ctx, false), t.client, time.Duration(t.ttl)*time.Second, func(s *sdk.Session) (again bool, err error) {
-		c, err := q.Join(hold.ForOneClaim(ctx, new(hold.DueSearch)), s)
+	ttl := time.Duration(t.ttl) * time.Second
+	return hold.Run(ctx, t.client, ttl, t.waitHooks(false), func(s *sdk.Session) (again bool, err error) {
+		c, err := q.Join(ctx, s)
 		if err != nil {
 			return false, err
 		}

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/musterhq/muster/internal/process/procinfo"
+	"github.com/musterhq/muster/cmd/internal/support/procinfo"
 )
 
 // A group is the command's process group. Its ID is that of the command.

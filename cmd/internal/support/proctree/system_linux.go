@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/musterhq/muster/internal/process/procinfo"
+	"github.com/musterhq/muster/cmd/internal/support/procinfo"
 )
 
 const getTermios, setTermios = unix.TCGETS, unix.TCSETS

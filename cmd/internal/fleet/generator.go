@@ -178,7 +178,7 @@ func (g *generator) Follow(spec hostSpec, ready *bool) error {
 }
 
 // Begin tracks the scheduled changes, and makes those that belong to this generator's hosts.
-func (g *generator) Begin(s schedule, _ *none) error { //nolint:unparam // net/rpc needs the result
+func (g *generator) Begin(s schedule, _ *none) error {
 	plan := byService(s.Changes)
 	for _, h := range g.all() {
 		t := newTracker(s.Start, plan, h.state().spec.Used)
@@ -207,7 +207,7 @@ func (g *generator) Begin(s schedule, _ *none) error { //nolint:unparam // net/r
 }
 
 // Awaiting counts the hosts that some change has not reached yet.
-func (g *generator) Awaiting(_ none, hosts *int) error { //nolint:unparam // net/rpc needs the result
+func (g *generator) Awaiting(_ none, hosts *int) error {
 	for _, h := range g.all() {
 		if t := h.state().tracker.Load(); t != nil && !t.complete() {
 			*hosts++
@@ -217,7 +217,7 @@ func (g *generator) Awaiting(_ none, hosts *int) error { //nolint:unparam // net
 }
 
 // Unwell counts the light clients that are stale or not registered.
-func (g *generator) Unwell(_ none, hosts *int) error { //nolint:unparam // net/rpc needs the result
+func (g *generator) Unwell(_ none, hosts *int) error {
 	for _, h := range g.all() {
 		if light, ok := h.(*lightClient); ok && !light.isWell() {
 			*hosts++

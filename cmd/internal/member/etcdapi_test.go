@@ -119,7 +119,7 @@ A test generates the page from a running member and etcd's protobuf descriptors.
 ## Locks and elections
 
 A lock or election whose name ends in a slash also
-[waits for the name without it](../guides/shell.md#names-that-end-in-a-slash).
+[waits for the name without it](recipes.md#names-that-end-in-a-slash).
 
 ## General differences
 

@@ -89,7 +89,7 @@ docs: ## Generate the references for commands, configuration, metrics and keys
 clean: ## Remove bin/ and dist/
 	rm -rf $(BIN) dist
 
-include .ci/proofs.mk .ci/bench.mk .ci/console.mk .ci/release.mk
+include .ci/proofs.mk .ci/bench.mk .ci/console.mk .ci/site.mk .ci/release.mk
 
 # Only the targets under $(BIN) and node_modules are files.
 .PHONY: $(shell awk -F: '/^[a-z][a-z -]*:/ { print $$1 }' $(MAKEFILE_LIST))

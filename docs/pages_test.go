@@ -25,6 +25,7 @@ import (
 // A step is one command of a page, with the output that the page shows for it.
 type step struct {
 	host    string // the host that the prompt names; empty for the reader's own machine
+	heading string // of the section that has the command
 	command string
 	want    []string
 	// Shell code, by kind of hook: "before", "after", "insecure", "retry" or "background".
@@ -72,7 +73,8 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 	tested := 0
 	for _, page := range append(glob(t, "*/*.md"), glob(t, "../README*.md")...) {
 		steps := readSteps(t, page)
-		if len(steps) == 0 || slices.Contains(runbookPages, page) || page == "guides/agent.md" { // that agent enrolls
+		runbook := slices.Contains(runbookPages, page) || page == restoreGuide
+		if len(steps) == 0 || runbook || page == "guides/agent.md" { // that agent enrolls
 			continue
 		}
 		tested++
@@ -136,7 +138,7 @@ func readSteps(t *testing.T, page string) []step {
 		t.Fatal(err)
 	}
 	var steps []step
-	inside := false
+	inside, heading := false, ""
 	for line := range strings.Lines(string(text)) {
 		line = strings.TrimSuffix(line, "\n")
 		last := len(steps) - 1
@@ -145,9 +147,11 @@ func readSteps(t *testing.T, page string) []step {
 			inside = true
 		case line == "```":
 			inside = false
+		case !inside && strings.HasPrefix(line, "##"):
+			heading = strings.TrimLeft(line, "# ")
 		case !inside:
 		case m != nil:
-			steps = append(steps, step{host: m[1], command: m[2], hooks: map[string]string{}})
+			steps = append(steps, step{host: m[1], heading: heading, command: m[2], hooks: map[string]string{}})
 		case last < 0:
 			t.Fatalf("%s: output before any command: %q", page, line)
 		case strings.HasSuffix(steps[last].command, `\`):

@@ -9,7 +9,10 @@ import (
 	"testing"
 )
 
-const productionGuide = "operate/production.md"
+const (
+	productionGuide = "operate/production.md"
+	restoreGuide    = "operate/restore.md" // runs as a part of the runbooks that lead to it
+)
 
 // runbookPages run on the production fixture, and have no script in testdata.
 var runbookPages = []string{

@@ -47,6 +47,87 @@ type reader struct {
 // events maps a part of a command to what happens before the first command that contains it.
 type events map[string]func(*reader)
 
+// A leg is a part of a page that a reader follows.
+type leg struct {
+	page    string
+	heading string // only the commands directly below it count; empty for the whole page
+	repeat  string // the hosts on which the page says to do the same, with the shown host first
+}
+
+var (
+	importKeys   = leg{restoreGuide, "Import the CA keys", ""}
+	addMembers   = leg{restoreGuide, "Add the other members", "m2 m3"}
+	checkCluster = leg{restoreGuide, "Check the cluster", ""}
+)
+
+// runbookPaths has the paths of the runbooks that send their reader to other pages.
+var runbookPaths = map[string][]leg{
+	"operate/backup.md": {
+		{page: "operate/backup.md"},
+		{restoreGuide, "From an archive", ""},
+		importKeys,
+		{restoreGuide, "If the admin profile is lost", ""},
+		addMembers,
+		checkCluster,
+	},
+	"operate/snapshots.md": {
+		{page: "operate/snapshots.md"},
+		{restoreGuide, "Stop the old members", "m1 m2 m3"},
+		{restoreGuide, "From a snapshot", ""},
+		importKeys,
+		addMembers,
+		checkCluster,
+	},
+	"operate/recover.md": {{page: "operate/recover.md"}, addMembers, checkCluster},
+	"operate/damage.md": {
+		{"operate/members.md", "Replace a lost disk", ""},
+		{page: "operate/damage.md"},
+		addMembers,
+		checkCluster,
+	},
+}
+
+// readPath returns the commands that the reader of a runbook runs.
+func readPath(t *testing.T, page string) []step {
+	t.Helper()
+	path, ok := runbookPaths[page]
+	if !ok {
+		return readSteps(t, page)
+	}
+	var steps []step
+	for _, l := range path {
+		hosts := strings.Split(l.repeat, " ")
+		for _, host := range hosts {
+			before := len(steps)
+			for _, s := range readSteps(t, l.page) {
+				if l.heading == "" || s.heading == l.heading {
+					s.host = strings.ReplaceAll(s.host, hosts[0], host)
+					s.command = strings.ReplaceAll(s.command, hosts[0], host)
+					steps = append(steps, s)
+				}
+			}
+			if len(steps) == before {
+				t.Fatalf("%s has no commands under %q", l.page, l.heading)
+			}
+		}
+	}
+	return steps
+}
+
+func TestRunbooksRunEveryCommandOfTheRestoreGuide(t *testing.T) {
+	run := map[string]bool{}
+	for page := range runbookPaths {
+		for _, s := range readPath(t, page) {
+			run[s.heading] = true
+		}
+	}
+	for _, s := range readSteps(t, restoreGuide) {
+		if !run[s.heading] {
+			t.Errorf("no path in runbookPaths leads to %q", s)
+		}
+	}
+}
+
 var runbookEvents = map[string]events{
 	"operate/addresses.md": {
 		"pki address": func(r *reader) { r.resolveClusterTo("10.0.0") },
@@ -81,8 +162,24 @@ var runbookEvents = map[string]events{
 		},
 	},
 	"operate/snapshots.md": {
-		"pki export":     func(r *reader) { r.Host("laptop").Run("echo 'open sesame' > passphrase") },
-		"systemctl stop": func(r *reader) { r.Ctl("del", "greeting") },
+		"systemctl stop": func(r *reader) {
+			r.Host("laptop").Run(r.standIns() + `echo 'open sesame' > passphrase
+				muster ctl pki export ca.age --passphrase-file passphrase; scp backup.db ca.age passphrase m1:`)
+			r.Ctl("del", "greeting")
+		},
+		"member list": func(r *reader) {
+			r.Host("laptop").Run(`export MUSTERCTL_ENDPOINTS=https://10.0.0.3:2379
+				[ "$(muster ctl get greeting --print-value-only)" = hello ]`)
+		},
+	},
+	"operate/damage.md": {
+		"member --name m1": func(r *reader) { r.moveDataAside("m1") },
+		"--dry-run": func(r *reader) {
+			r.Host("m2").Stop()
+			r.Host("m3").Stop()
+		},
+		"--name m2": func(r *reader) { r.moveDataAside("m2") },
+		"--name m3": func(r *reader) { r.moveDataAside("m3") },
 	},
 	"operate/upgrade.md": {
 		"systemctl restart": func(r *reader) {
@@ -142,7 +239,7 @@ func TestRunbooksWorkOnAUsedCluster(t *testing.T) {
 			cluster.WithProductionOf(t, from, func(p *cluster.Production) {
 				r := &reader{Production: p, t: t, pasted: map[string]string{}}
 				due := maps.Clone(runbookEvents[page])
-				for _, s := range readSteps(t, page) {
+				for _, s := range readPath(t, page) {
 					for part, event := range due {
 						if strings.Contains(s.String(), part) {
 							delete(due, part)
@@ -163,6 +260,11 @@ func TestRunbooksWorkOnAUsedCluster(t *testing.T) {
 func (r *reader) loseDisk(host string) {
 	r.Host(host).Kill()
 	r.Host(host).Run("find /var/lib/muster -mindepth 1 -delete")
+}
+
+func (r *reader) moveDataAside(host string) {
+	r.Host(host).Stop()
+	r.Host(host).Run("mv /var/lib/muster/data /var/lib/muster/data.old")
 }
 
 // resolveClusterTo makes the name muster.example.com lead to the first three addresses of a subnet.

@@ -9,8 +9,6 @@ echo 'open sesame' > passphrase
 ssh m1 muster ctl token create --for client --name anne --role root > token
 muster ctl enroll --enroll-file token
 muster ctl put greeting hello
-#: before scp backup.db
-lose_disk m1
 #: before pki adopt
 # Replace the cluster by one member with manually issued certificates.
 lose_disk m1

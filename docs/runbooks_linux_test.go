@@ -60,7 +60,7 @@ var (
 	checkCluster = leg{restoreGuide, "Check the cluster", ""}
 )
 
-// runbookPaths has the paths of the runbooks that send their reader to other pages.
+// runbookPaths has the paths of the runbooks whose reader repeats commands or changes pages.
 var runbookPaths = map[string][]leg{
 	"operate/backup.md": {
 		{page: "operate/backup.md"},
@@ -77,6 +77,13 @@ var runbookPaths = map[string][]leg{
 		importKeys,
 		addMembers,
 		checkCluster,
+	},
+	"operate/upgrade.md": {
+		{"operate/upgrade.md", "Hold the level", "m1 m2 m3"},
+		{"operate/upgrade.md", "Upgrade", ""},
+		{"operate/upgrade.md", "Check", ""},
+		{"operate/upgrade.md", "Finish the upgrade", "m1 m2 m3"},
+		{"operate/upgrade.md", "Check the level", ""},
 	},
 	"operate/recover.md": {{page: "operate/recover.md"}, addMembers, checkCluster},
 	"operate/damage.md": {
@@ -114,16 +121,18 @@ func readPath(t *testing.T, page string) []step {
 	return steps
 }
 
-func TestRunbooksRunEveryCommandOfTheRestoreGuide(t *testing.T) {
+func TestRunbookPathsOmitNoCommand(t *testing.T) {
 	run := map[string]bool{}
 	for page := range runbookPaths {
 		for _, s := range readPath(t, page) {
-			run[s.heading] = true
+			run[s.heading+s.String()] = true
 		}
 	}
-	for _, s := range readSteps(t, restoreGuide) {
-		if !run[s.heading] {
-			t.Errorf("no path in runbookPaths leads to %q", s)
+	for _, page := range append(slices.Collect(maps.Keys(runbookPaths)), restoreGuide) {
+		for _, s := range readSteps(t, page) {
+			if !run[s.heading+s.String()] {
+				t.Errorf("%s: no path in runbookPaths leads to %q", page, s)
+			}
 		}
 	}
 }

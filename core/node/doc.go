@@ -57,6 +57,21 @@
 //  4. The apply goroutine of the member that the client called executes it ([Applier.Run]) and
 //     hands the result to the waiter.
 //
+// # Overload
+//
+// A write is pending until it is applied. Beyond about 1,000 pending writes, each user has its own
+// queue, so one user's backlog does not hold up another's writes. At the limit, the member rejects
+// only users who have at least an equal share pending, so the total can reach twice the limit
+// (shares.go). When it rejects many writes, core/api/v3rpc delays each error by up to 2 s, to slow
+// down clients that retry immediately.
+//
+// A transaction counts as several writes, according to its operations and the keys and bytes that
+// it reads. Deleted keys in a range count until they are compacted. The more expensive branch is
+// normally charged, because the member cannot know which will run.
+//
+// A heavy write blocks all other writes. Heavy writes therefore take turns, and under load each is
+// followed by a pause three times as long.
+//
 // # Other entry points
 //
 //   - A lease expires in [Stepper.Tick], which proposes a command that is valid only in the

@@ -15,6 +15,17 @@
 //   - [InProcess] lets components mounted by Config.Background call the services without a network.
 //     A call carries the identity of the component, or of the client that the component is serving.
 //
+// # Many new connections
+//
+// Connected clients are served first, in turns by address, certificate and user. A member answers
+// one TLS handshake at a time for every two cores, and at least two. Addresses take turns, and one
+// with less than its share need not wait. If 64 or more addresses wait for a member that has just
+// read its data, it answers no handshake until it is ready, for at most 10 s. At most 20 rejected
+// connections a second are logged as warnings.
+//
+// Package overload decides when waiting clients excuse silence. A member regains the whole
+// allowance for that in ten minutes without overload.
+//
 // # Managed members
 //
 // A member with a keyring in its data directory issues its own certificates. [Config.Prepare]

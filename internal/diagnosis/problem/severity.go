@@ -11,7 +11,7 @@ import (
 const none Severity = ""
 
 // facts holds all that decides the severity of a service. The manual defines each fact and prints
-// [facts.severity] as a table, in docs/operate/doctor.md.
+// [facts.severity] as a table, in docs/reference/problems.md.
 type facts struct {
 	failedOver bool // lookups go to another data centre, and not merely during a deployment
 	healthy    bool // an instance is healthy

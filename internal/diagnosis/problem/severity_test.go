@@ -20,7 +20,7 @@ func (f *facts) byName() map[string]*bool {
 
 // manualTable returns the cells of the table in the manual that has the given header.
 func manualTable(t *testing.T, header string) (rows [][]string) {
-	page, err := os.ReadFile("../../../docs/operate/doctor.md")
+	page, err := os.ReadFile("../../../docs/reference/problems.md")
 	if err != nil {
 		t.Fatal(err)
 	}

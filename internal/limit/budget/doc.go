@@ -14,6 +14,13 @@
 // While the budget is full, it aborts Holds whose clients make no progress, starting with the
 // account that uses the most memory.
 //
+// A stalled transfer is normally aborted after 8 s, or after 30 s while the account's other
+// transfers complete and no other account waits. This falls to 2 s if another account needs its
+// share or twice the budget is in use. If more than 32 clients compete, it falls to between 0.5 and
+// 2 s, except for an account within its share while another holds over three quarters of the
+// budget. A transfer that makes progress is interrupted only if its account has several that keep
+// another account waiting.
+//
 // Requests that are being read have a separate budget, [Budget.Inbound], so that they cannot use up
 // the memory that their responses need.
 //
@@ -31,6 +38,9 @@
 //	hold.Charge(len(response))
 //	leave()        // before anything that waits for a client or an event
 //	send(response) // calls hold.Progress as the client reads
+//
+// On a member, searches, listings and gRPC calls that examine more than 1,024 keys take turns by
+// account, and leave one core free for small requests.
 //
 // # HTTP
 //

@@ -22,6 +22,9 @@
 // Any other gets the complete state. The hub's goroutine builds complete states one at a time, and
 // caches them briefly. Only a few streams send them at once, within the member's memory budget.
 //
+// The logs keep about 64 MiB of changes for up to two minutes, so a client that reconnects sooner
+// usually downloads only what it missed.
+//
 // # Permissions
 //
 // Followers with equal permissions for the registry share their topics. Each frame is checked

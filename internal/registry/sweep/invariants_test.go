@@ -234,7 +234,7 @@ func (s *site) step(action string, h *modelHost) (paging string) {
 	return paging
 }
 
-// The invariants lead docs/operate/doctor.md.
+// The invariants are in docs/reference/problems.md.
 func TestPagesObeyTheInvariants(t *testing.T) {
 	histories := uint64(300)
 	if testing.Short() {

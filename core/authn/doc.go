@@ -19,6 +19,11 @@
 // any member. The last part of the token is the index of that log entry, which tells a lagging
 // member that it must catch up first. A signed token needs no log entry.
 //
+// While 4,096 logins are queued, each user may have four pending from one address. An agent's
+// callers all have its address, so for each user it forwards two logins at a time with a password
+// that the cluster has not yet accepted, and queues up to 4,096 more. A queued login is rejected
+// just before its deadline, or after 6 s if those ahead are failing.
+//
 // # Tickets
 //
 // Tokens end often: at a member's restart, at a member where they were not used, and, if signed, at

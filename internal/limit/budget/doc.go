@@ -42,6 +42,13 @@
 // On a member, searches, listings and gRPC calls that examine more than 1,024 keys take turns by
 // account, and leave one core free for small requests.
 //
+// # Streams and watchers
+//
+// So that one user cannot shut out another at a member, users with less than an equal share may
+// exceed the pool for streams by a quarter, and users with fewer than 16,384 watchers may still add
+// more. At an etcd endpoint, users with fewer than 1,024 watchers may exceed both of its totals of
+// watchers by a quarter.
+//
 // # HTTP
 //
 // [Budget.Serve] does all of this for an HTTP handler, and adds progress deadlines.

@@ -34,6 +34,16 @@
 // Confirmed instances of any priority can replace an expired one. If many leases expired together,
 // instances from before the silence count only if its agent was shut down and theirs kept running.
 //
+// For an expired instance with the tags primary and shard-a, in the zone z1:
+//
+//	Confirmed instances                Lookups that still find it
+//	primary, shard-a in z1             none
+//	primary, shard-a in z2             those that name z1
+//	primary, shard-b in z1             those that name shard-a
+//	replica, shard-a in z1             those that name primary
+//	the last two together              those that name both primary and shard-a
+//	only a canary with a lower weight  all
+//
 // An expired instance also ends before its time if:
 //
 //   - it is deregistered or drained, or its host is drained, revoked or forgotten;

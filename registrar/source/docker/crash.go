@@ -17,6 +17,13 @@ import (
 //	restart           kill, die, stop, start, restart  restart, die, start
 //	crash             die                              die
 //	crash and policy  die, start                       die, restart, start
+//
+// A failed container may stay registered for half a second, because the event that explains the
+// exit can come late.
+//
+// After a restart, the crashes of containers that are still registered are found from their state
+// and the last two minutes of events. If the engine has no event for an exit, only lack of memory,
+// a pending restart, or a code other than 137 and 255 in those two minutes counts.
 
 // reactionTime is how far apart an ambiguous event and an exit may be if they belong together.
 const reactionTime = 10 * time.Second

@@ -14,7 +14,7 @@ import (
 
 // notProofs lists the targets that prove nothing, outside the sections for development and benchmarks.
 var notProofs = strings.Fields(`sim sim-shrink differential-record differential-snapshots console-pictures
-	client-types dist release-check record-release`)
+	client-types site-preview dist release-check record-release`)
 
 // readMakefiles returns the text of the Makefile and of the files that it includes.
 func readMakefiles(t *testing.T) string {

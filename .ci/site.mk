@@ -10,6 +10,9 @@ $(SITE_TOOLS): site/package-lock.json
 site: $(SITE_TOOLS) ## Build the manual as a site in bin/site, and check its links; needs Node.js (SITE_BASE=/muster)
 	$(SITE) run build
 
+site-preview: $(SITE_TOOLS) ## Serve the site on localhost, and reload each page that you edit
+	$(SITE) start
+
 site-test: site ## Lint the site's code, and test its search, diagrams and layout; needs Chromium
 	$(SITE) run check
 	$(SITE) test

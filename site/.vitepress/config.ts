@@ -2,8 +2,7 @@ import { readFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { defineConfig } from 'vitepress'
 import { findDeadLinks } from '../src/deadLinks.ts'
-import { rewriteLinks } from '../src/links.ts'
-import { drawDiagrams, keepTextLiteral, normalizeFences, useGitHubAnchors } from '../src/markdown.ts'
+import { markdown } from '../src/markdown.ts'
 import { base, docs, output, renameIndex, repository, root } from '../src/paths.ts'
 import { search } from '../src/search.ts'
 import { readSidebar } from '../src/sidebar.ts'
@@ -22,12 +21,7 @@ export default defineConfig({
   outDir: output,
   cacheDir: 'node_modules/.cache/vitepress',
   metaChunk: true,
-
-  markdown: {
-    attrs: { disable: true }, // braces are text
-    config: (md) =>
-      md.use(useGitHubAnchors).use(keepTextLiteral).use(normalizeFences).use(drawDiagrams).use(rewriteLinks),
-  },
+  markdown,
 
   themeConfig: {
     logo,

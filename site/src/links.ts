@@ -2,7 +2,7 @@
 
 import { posix } from 'node:path'
 import type { MarkdownEnv, MarkdownRenderer } from 'vitepress'
-import { renameIndex, sources } from './paths.ts'
+import { sources } from './paths.ts'
 
 /** Returns the site's form of a link on a page, whose path is relative to docs/. */
 export function siteLink(link: string, page: string): string {
@@ -10,7 +10,7 @@ export function siteLink(link: string, page: string): string {
 
   const target = posix.join('docs', posix.dirname(page), link)
   const isPage = /^docs\/(?!testdata\/).*\.md(#|$)/.test(target)
-  return isPage ? renameIndex(target.slice('docs'.length)) : sources + target
+  return isPage ? target.slice('docs'.length).replace(/\/README\.md/, '/') : sources + target
 }
 
 export function rewriteLinks(md: MarkdownRenderer): void {

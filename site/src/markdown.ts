@@ -1,10 +1,21 @@
-// Plugins that make VitePress read Markdown as GitHub does, so that no page is written for the site.
+// Makes VitePress read Markdown as GitHub does, so that no page is written for the site.
 
 import GithubSlugger from 'github-slugger'
-import type { MarkdownRenderer } from 'vitepress'
+import type { MarkdownOptions, MarkdownRenderer } from 'vitepress'
+import { rewriteLinks } from './links.ts'
+import { markTableCells } from './tables.ts'
+
+export const markdown: MarkdownOptions = {
+  attrs: { disable: true }, // braces are text
+  config(md) {
+    md.disable('emoji') // so are colons
+    md.use(useGitHubAnchors).use(keepTextLiteral).use(normalizeFences)
+    md.use(drawDiagrams).use(rewriteLinks).use(markTableCells)
+  },
+}
 
 /** Gives each heading GitHub's anchor. VitePress keeps an id that is already set. */
-export function useGitHubAnchors(md: MarkdownRenderer): void {
+function useGitHubAnchors(md: MarkdownRenderer): void {
   md.core.ruler.before('anchor', 'github_anchors', ({ tokens }) => {
     const slugger = new GithubSlugger()
     tokens.forEach((token, i) => {
@@ -19,7 +30,7 @@ export function useGitHubAnchors(md: MarkdownRenderer): void {
 const allowedHTML = /^\s*<(!--|\/?(a|br|details|img|kbd|sub|summary|sup)[\s/>])/
 
 /** Keeps Vue from reading {{ }} as an expression and <NAME> as a component. */
-export function keepTextLiteral(md: MarkdownRenderer): void {
+function keepTextLiteral(md: MarkdownRenderer): void {
   const { rules } = md.renderer
   for (const type of ['html_inline', 'html_block']) {
     rules[type] = (tokens, i) => {
@@ -38,7 +49,7 @@ export function keepTextLiteral(md: MarkdownRenderer): void {
 const plainLanguages = new Set(['haproxy'])
 
 /** Drops the words after a code block's language, as in "sh secure", which are for the tests. */
-export function normalizeFences(md: MarkdownRenderer): void {
+function normalizeFences(md: MarkdownRenderer): void {
   md.core.ruler.push('fence_languages', ({ tokens }) => {
     for (const token of tokens.filter(({ type }) => type === 'fence')) {
       const [language] = token.info.trim().split(' ')
@@ -48,7 +59,7 @@ export function normalizeFences(md: MarkdownRenderer): void {
 }
 
 /** Passes each Mermaid block to the theme's component. */
-export function drawDiagrams(md: MarkdownRenderer): void {
+function drawDiagrams(md: MarkdownRenderer): void {
   const render = md.renderer.rules.fence!
   md.renderer.rules.fence = (tokens, i, ...rest) => {
     const { info, content } = tokens[i]

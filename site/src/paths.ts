@@ -16,7 +16,7 @@ export const repository = `https://${readFileSync(join(root, 'go.mod'), 'utf8').
 /** The prefix of a file's address in the repository. GitHub redirects it for a directory. */
 export const sources = `${repository}/blob/main/`
 
-/** Makes README.md the index of its folder, in a path or a link. */
+/** Makes README.md the index of its folder. */
 export function renameIndex(path: string): string {
-  return path.replace(/(^|\/)README\.md(?=#|$)/, '$1index.md')
+  return path.replace(/(^|\/)README\.md$/, '$1index.md')
 }

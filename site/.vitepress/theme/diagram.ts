@@ -6,7 +6,7 @@ import { useData } from 'vitepress'
 import { defineComponent, h, onMounted, ref, watch } from 'vue'
 
 /** A diagram that would have to shrink further to fit scrolls instead, so that it stays legible. */
-const minScale = 0.7
+const minScale = 0.6
 
 let loading: Promise<Mermaid> | undefined
 let drawings = 0
@@ -29,6 +29,7 @@ async function draw(figure: HTMLElement, source: string, dark: boolean): Promise
     suppressErrorRendering: true,
     theme: dark ? 'dark' : 'neutral',
     fontFamily: getComputedStyle(figure).fontFamily,
+    sequence: { width: 80, actorMargin: 20, diagramMarginX: 30 }, // the defaults do not fit a phone
   })
   figure.innerHTML = (await mermaid.render(`diagram-${++drawings}`, source)).svg
 

@@ -1,0 +1,27 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { createMarkdownRenderer } from 'vitepress'
+import { markdown } from '../src/markdown.ts'
+import { docs, sources } from '../src/paths.ts'
+
+const md = await createMarkdownRenderer(docs, markdown)
+
+for (const [source, want] of [
+  ["## 1. The agent's `--data-dir`, v0.8", 'id="1-the-agents---data-dir-v08"'],
+  ['## Restore\n## Restore', 'id="restore-1"'],
+  ['`{{ .Port }}`', '<code>&#123;&#123; .Port }}</code>'],
+  ['| a |\n|---|\n| <NAME> {{ x }} |', '&lt;NAME&gt; &#123;&#123; x }}'],
+  ['**Members** vote.', '<p><strong>Members</strong> vote.</p>'],
+  ['GET /v1/{name}', 'GET /v1/{name}'],
+  ['The field a:key:b', 'a:key:b'],
+  ['<a id="old"></a>', '<a id="old">'],
+  ['```sh secure\nls\n```', 'class="language-sh '],
+  ['[a](../operate/README.md#b)', 'href="/operate/#b"'],
+  ['[a](../../sdk/doc.go)', `href="${sources}sdk/doc.go"`],
+  ['[a](../testdata/README.md)', `href="${sources}docs/testdata/README.md"`],
+]) {
+  test(`${JSON.stringify(source)} renders as in the repository`, () => {
+    const html = md.render(source, { relativePath: 'guides/page.md' })
+    assert(html.includes(want), `got ${html}, want ${want}`)
+  })
+}

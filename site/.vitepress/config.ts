@@ -35,6 +35,8 @@ export default defineConfig({
   vite: {
     // The pages import Vue, and no node_modules lies above them.
     resolve: { alias: { vue: resolve('node_modules/vue') } },
+    // For the same reason, the preview cannot prebundle the theme's dependencies, and need not.
+    plugins: [{ name: 'no-prebundling', configResolved: (config) => void config.optimizeDeps.include?.splice(0) }],
     build: { chunkSizeWarningLimit: 2000 }, // in kB, for the search index
   },
 

@@ -3,13 +3,14 @@
 import type { DefaultTheme } from 'vitepress'
 
 /**
- * Ranks the pages that teach above those that list or justify. VitePress sends this function's text
- * to the browser, so it cannot use anything outside itself.
+ * Ranks the pages that teach above those that list or justify, and the top of a page above its sections.
+ * VitePress sends this function's text to the browser, so it cannot use anything outside itself.
  */
-function weighPage(address: string): number {
+function weighSection(address: string, _term: string, section?: Record<string, unknown>): number {
   const weights: Record<string, number> = { concepts: 1.5, guides: 1, operate: 1, start: 0.8, reference: 0.5 }
   const folder = address.split('#')[0].split('/').at(-2)!
-  return weights[folder] ?? 0.3
+  const isTop = Array.isArray(section?.titles) && section.titles.length === 0 // it has no heading above it
+  return (weights[folder] ?? 0.3) * (isTop ? 3 : 1)
 }
 
 export const search: DefaultTheme.Config['search'] = {
@@ -17,8 +18,10 @@ export const search: DefaultTheme.Config['search'] = {
   options: {
     detailedView: true,
     miniSearch: {
+      // Headings are often plural, and queries singular.
+      options: { processTerm: (term) => term.toLowerCase().replace(/(?<=[a-z]{3}[^s])s$/, '') },
       searchOptions: {
-        boostDocument: weighPage,
+        boostDocument: weighSection,
         // A short word is one letter away from too many others: lock, look, lack, clock.
         fuzzy: (term) => (term.length > 5 ? 0.2 : false),
       },

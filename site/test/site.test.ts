@@ -21,9 +21,9 @@ const pages = readdirSync(docs, { recursive: true, encoding: 'utf8' })
   }))
 
 for (const [query, guide] of Object.entries({
-  lock: /^(guides\/(shell|go)\.html#.*lock|concepts\/[^#]*(lock|lease))/,
+  lock: /^guides\/(shell|go)\.html#.*lock/,
   SRV: /^guides\/dns\.html/,
-  restore: /^operate\/(backup|snapshots)\.html/,
+  restore: /^operate\/restore\.html/,
 })) {
   test(`a search for "${query}" has its guide among the first three results`, (t) =>
     withTab({}, async (tab) => {

@@ -35,7 +35,8 @@ function keepTextLiteral(md: MarkdownRenderer): void {
   for (const type of ['html_inline', 'html_block']) {
     rules[type] = (tokens, i) => {
       const { content } = tokens[i]
-      return allowedHTML.test(content) ? content : md.utils.escapeHtml(content)
+      const isEntity = /^&\w+;$/.test(content) // VitePress puts one in each heading's link
+      return isEntity || allowedHTML.test(content) ? content : md.utils.escapeHtml(content)
     }
   }
 

@@ -3,14 +3,15 @@
 import type { DefaultTheme } from 'vitepress'
 
 /**
- * Ranks the pages that teach above those that list or justify, and the top of a page above its sections.
+ * Ranks the pages that teach above those that list or justify, and a page whose title has the term first.
  * VitePress sends this function's text to the browser, so it cannot use anything outside itself.
  */
-function weighSection(address: string, _term: string, section?: Record<string, unknown>): number {
+function weighSection(address: string, term: string, section?: Record<string, unknown>): number {
   const weights: Record<string, number> = { concepts: 1.5, guides: 1, operate: 1, start: 0.8, reference: 0.5 }
   const folder = address.split('#')[0].split('/').at(-2)!
   const isTop = Array.isArray(section?.titles) && section.titles.length === 0 // it has no heading above it
-  return (weights[folder] ?? 0.3) * (isTop ? 3 : 1)
+  const isSubject = isTop && String(section?.title).toLowerCase().includes(term)
+  return (weights[folder] ?? 0.3) * (isSubject ? 3 : 1)
 }
 
 export const search: DefaultTheme.Config['search'] = {

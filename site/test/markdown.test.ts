@@ -8,6 +8,7 @@ const md = await createMarkdownRenderer(docs, markdown)
 
 for (const [source, want] of [
   ["## 1. The agent's `--data-dir`, v0.8", 'id="1-the-agents---data-dir-v08"'],
+  ['## Ports', '>&ZeroWidthSpace;</a>'],
   ['## Restore\n## Restore', 'id="restore-1"'],
   ['`{{ .Port }}`', '<code>&#123;&#123; .Port }}</code>'],
   ['| a |\n|---|\n| <NAME> {{ x }} |', '&lt;NAME&gt; &#123;&#123; x }}'],

@@ -241,7 +241,7 @@ func (g *generator) End(_ none, o *outcome) error {
 }
 
 // Expect sets the truth for Compare.
-func (g *generator) Expect(e expectation, _ *none) error { //nolint:unparam // net/rpc needs the result
+func (g *generator) Expect(e expectation, _ *none) error {
 	g.want = e.Digests
 	g.round++
 	return nil
@@ -265,7 +265,7 @@ func (g *generator) Compare(_ none, wrong *int) error {
 // Pause suspends garbage collection until the process has grown by the given number of bytes.
 // Zero resumes it. One collection delays hundreds of hosts at once, which no real fleet sees.
 // A collection is costly too, so Pause collects first only if a quarter of the allowance is spent.
-func (g *generator) Pause(allowance int64, _ *none) error { //nolint:unparam // net/rpc needs the result
+func (g *generator) Pause(allowance int64, _ *none) error {
 	if allowance == 0 {
 		debug.SetGCPercent(generatorGCPercent)
 		debug.SetMemoryLimit(math.MaxInt64)
@@ -286,7 +286,7 @@ func (g *generator) Pause(allowance int64, _ *none) error { //nolint:unparam // 
 const generatorGCPercent = 150
 
 // Collections returns the number of garbage collections so far.
-func (*generator) Collections(_ none, n *int) error { //nolint:unparam // net/rpc needs the result
+func (*generator) Collections(_ none, n *int) error {
 	*n = int(readMetric("/gc/cycles/total:gc-cycles"))
 	return nil
 }

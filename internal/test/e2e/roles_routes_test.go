@@ -139,6 +139,8 @@ var routeInputs = []struct{ part, query, body string }{
 	{"/inspect/queues", "", ""},
 	{"/inspect/host", "name=big", ""},
 	{"/inspect/queue", "name=big", ""},
+	{"/inspect/items", "queue=big", ""},
+	{"/inspect/messages", "topic=big", ""},
 	{"/inspect/service", "name=big", ""},
 	{"/inspect/dns", "service=big", ""},
 	{"/inspect/login", "", `{"name": "bob", "password": "secret"}`},

@@ -29,20 +29,23 @@ func (g group) signal(s syscall.Signal) {
 func (g group) signalHandlers(s syscall.Signal) (spared []procinfo.Process) {
 	members, _ := g.members()
 	commandSurvives := slices.ContainsFunc(members, func(p procinfo.Process) bool {
-		return p.ID == int(g) && (p.Handles(s) || p.Ignores(s))
+		return p.ID == int(g) && (p.Ignores(s) || p.Handles(s))
 	})
 	if !commandSurvives {
 		g.signal(s)
 		return nil
 	}
 
+	// Handles can wait, and the command's reaction is timed from the return, so the signals come last.
+	var handlers []procinfo.Process
 	for _, p := range members {
 		if p.ID == int(g) || p.Handles(s) {
-			_ = unix.Kill(p.ID, s) // it may have exited
+			handlers = append(handlers, p)
 		} else {
 			spared = append(spared, p)
 		}
 	}
+	signalRunning(handlers, s)
 	return spared
 }
 

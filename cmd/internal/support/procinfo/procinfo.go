@@ -7,15 +7,21 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 )
+
+// settleTime limits the wait for a process to sleep, counted from when it was read.
+const settleTime = 250 * time.Millisecond
 
 // A Process is the state of a process at the time when it was read.
 type Process struct {
 	ID, Parent, Group int
 	Name              string
 
+	read    time.Time
 	started uint64 // distinguishes processes that get the same ID
 	zombie  bool
+	asleep  bool // in a wait that signals interrupt
 	// These are sets of signals. Bit 0 stands for signal 1.
 	blocked, ignored, caught uint64
 }
@@ -57,6 +63,7 @@ func Read(pid int) (Process, bool) {
 	}
 	return Process{
 		ID: pid, Parent: int(field(4)), Group: int(field(5)), Name: rest[:end], started: field(22),
+		read: time.Now(), asleep: fields[0] == "S",
 		// The state is that of the main thread, which others may outlive.
 		zombie:  fields[0] == "Z" && field(20) <= 1,
 		blocked: field(32), ignored: field(33), caught: field(34),
@@ -74,17 +81,30 @@ func (p Process) Ignores(s syscall.Signal) bool { return p.ignored&bit(s) != 0 }
 
 // Handles reports whether p catches or blocks s, or waits in sigwait. The kernel shows the awaited
 // signals as unblocked, so any such wait counts.
+//
+// Only a sleeping process shows this reliably: the kernel names no wait for one on a run queue, and
+// programs block all signals while they fork. Handles therefore waits up to settleTime for p to
+// sleep. If it does not, p must have blocked s throughout.
 func (p Process) Handles(s syscall.Signal) bool {
-	if (p.caught|p.blocked)&bit(s) != 0 {
+	if p.caught&bit(s) != 0 {
 		return true
 	}
 
-	waitsIn, _ := os.ReadFile(fmt.Sprintf("/proc/%d/wchan", p.ID))
-	if strings.Contains(string(waitsIn), "sigtimedwait") {
-		return true
+	for blocked := p.blocked; ; time.Sleep(time.Millisecond) {
+		waitsIn, _ := os.ReadFile(fmt.Sprintf("/proc/%d/wchan", p.ID))
+		now, ok := Read(p.ID)
+		blocked &= now.blocked
+		switch {
+		case !ok || now.zombie:
+			return false
+		case strings.Contains(string(waitsIn), "sigtimedwait"):
+			return true
+		case now.asleep && string(waitsIn) != "0":
+			return now.blocked&bit(s) != 0
+		case time.Since(p.read) >= settleTime:
+			return blocked&bit(s) != 0
+		}
 	}
-	now, _ := Read(p.ID) // the wait may have just ended
-	return now.blocked&bit(s) != 0
 }
 
 func bit(s syscall.Signal) uint64 { return 1 << (s - 1) }

@@ -60,6 +60,7 @@ func TestNginxSurvivesAnInvalidSetting(t *testing.T) {
 			h.Run(nginxSetup + "\ntouch /etc/nginx/site.conf; " + startNginx)
 			h.Start()
 			awaitPage(h, "one")
+			h.Run(restartNginx) // after a reload, the worker with the empty file still answers briefly
 			laptop.Await("muster ctl config status nginx/site | grep " + h.Name)
 		}
 

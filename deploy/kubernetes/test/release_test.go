@@ -282,6 +282,22 @@ func TestSecureRelease(t *testing.T) {
 	archived("recovered")
 	resolves()
 
+	c.step("lose two volumes again, and restore the backup beside the survivor's data")
+	c.clearLogs()
+	c.loseVolumes("0,1")
+	c.awaitLog("muster-0", "looking for the cluster")
+	if out := c.run(c.readme("backup status")); !strings.Contains(out, "to revision") || !strings.Contains(out, `"Revision"`) {
+		t.Errorf("the two revisions are not shown:\n%s", out)
+	}
+	c.follow("--snapshot -")
+	for _, block := range []string{"snapshot restore -", "recovery.from=/var"} {
+		c.run(strings.ReplaceAll(c.readme(block), "muster-0", "muster-2"))
+	}
+	c.serves(3, "recovered")
+	c.follow("pki address")
+	archived("survived")
+	resolves()
+
 	c.step("rotate the CAs")
 	c.run(ctl + "pki rotate")
 	c.run("rm age.key")

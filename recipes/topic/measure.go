@@ -37,6 +37,7 @@ func (t *Topic) trusts(kind cutKind) bool {
 
 // prepareCut updates t.tail and e, so that adding e trims only what its limits require.
 func (t *Topic) prepareCut(ctx context.Context, e entry) (entry, error) {
+	trustedCount := t.trustsCount(t.tail, e)
 	wider, err := t.skipExpired(ctx, e)
 	if err != nil {
 		return e, err
@@ -44,6 +45,11 @@ func (t *Topic) prepareCut(ctx context.Context, e entry) (entry, error) {
 
 	seq := t.tail.Seq
 	err = t.prepareSizeCut(ctx, wider)
+	if err == nil && trustedCount && !t.trustsCount(t.tail, e) {
+		// The size limit has found a newer tail, for which both limits must be prepared once more.
+		t.survey.counted = false
+		return t.prepareCut(ctx, e)
+	}
 	if wider.MaxCount != e.MaxCount {
 		wider.MaxCount += max(t.tail.Seq-seq, 0) // a newer tail must not move the cut that was found
 	}

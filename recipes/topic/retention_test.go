@@ -110,6 +110,18 @@ func TestBothLimitsIgnoreExpiredMessagesDuringAnotherPublication(t *testing.T) {
 	}, topic.WithMaxCount(50), topic.WithMaxBytes(500))
 }
 
+func TestACountLimitIgnoresExpiredMessagesThatTheSizeLimitDiscovers(t *testing.T) {
+	run(t, "since the last publication", func(r *rig) {
+		r.fill(10)
+		publish(r.T, r.mine, "0123456789")
+		r.fill(100, topic.WithMaxAge(time.Second))
+		pass(5 * time.Second)
+
+		publish(r.T, r.mine, "0123456789")
+		r.retains(10, 11)
+	}, topic.WithMaxCount(50), topic.WithMaxBytes(115))
+}
+
 func TestASizeLimitRarelyReadsMessages(t *testing.T) {
 	limit := topic.WithMaxBytes(800)
 	run(t, "a lone publisher", func(r *rig) {

@@ -25,12 +25,15 @@ type service struct {
 
 // serve keeps the services registered until a signal arrives or the command exits.
 func serve(ctx context.Context, s service) error {
-	signals := make(chan os.Signal, 16)
-	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH, syscall.SIGCONT)
-	defer signal.Stop(signals)
-	if len(s.command) > 0 && systemd.IsWatched() {
-		signal.Notify(signals, syscall.SIGABRT) // systemd sends it here when the command has hung
+	handled := []os.Signal{
+		syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT,
+		syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH, syscall.SIGCONT,
 	}
+	if len(s.command) > 0 && systemd.IsWatched() {
+		handled = append(handled, syscall.SIGABRT) // systemd sends it here when the command has hung
+	}
+	signals, stopSignals := notify(s.stop, handled...)
+	defer stopSignals()
 
 	if s.cfg.Services == nil {
 		s.logger.Warn("no services to register; list them under the 'services' key in the configuration file")

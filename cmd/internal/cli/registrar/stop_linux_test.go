@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
@@ -217,4 +218,19 @@ func TestAnExitLongAfterAUserSignalSignalsNobody(t *testing.T) {
 
 	p.signal(t, syscall.SIGUSR1)
 	p.await(t, "job survived")
+}
+
+func TestABurstOfUserSignalsDoesNotCrowdOutAStop(t *testing.T) {
+	t.Parallel()
+	// The job never sleeps, which makes each signal slow to forward.
+	const job = "nice -n 19 sh -c 'echo job runs; while kill -0 $0; do :; done' $PPID & "
+	p := launch(t, "registrar", online(t)("trap : USR1; "+job+idle)...)
+	p.await(t, "job runs")
+
+	for range 50 {
+		p.signal(t, syscall.SIGUSR1)
+		time.Sleep(5 * time.Millisecond) // or the kernel merges them
+	}
+	p.signal(t, syscall.SIGTERM)
+	p.await(t, "draining")
 }

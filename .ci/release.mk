@@ -20,6 +20,8 @@ dist-smoke: $(CONSOLE_TOOLS) ## Build dist for this machine and test it on an ov
 
 # A minimal Debian root, fetched once. The tests write to an overlay.
 CLEAN := $(BIN)/clean-root
+# The tests expect only the files for Linux, and build their own desktop archives.
+dist-test: LAPTOPS =
 dist-test: is-root dist $(PREVIOUS) $(CONSOLE_TOOLS) ## Install, upgrade and remove the packages in a clean root; needs root and debootstrap
 	test -e $(CLEAN)/etc/os-release || { rm -rf $(CLEAN); debootstrap --variant=minbase stable $(CLEAN) $$(apt-get indextargets --format '$$(REPO_URI)' | head -1); }
 	$(DIST) test -count=1 -v . -args -older="$(CURDIR)"/$(PREVIOUS) -root="$(CURDIR)"/$(CLEAN)

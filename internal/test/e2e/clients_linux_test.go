@@ -136,6 +136,14 @@ func (c *clients) log(language, role string) string {
 // await waits until each language's log of a role has the text n times.
 func (c *clients) await(role, text string, n int) {
 	c.Helper()
+	defer func() {
+		for language := range c.commands {
+			if c.Failed() {
+				c.Logf("%s.%s ends with:\n%s", language, role, tail(c.log(language, role)))
+			}
+		}
+	}()
+
 	for language := range c.commands {
 		what := fmt.Sprintf("%s.%s has %q %d times", language, role, text, n)
 		cluster.Eventually(c.T, 2*time.Minute, 50*time.Millisecond, what, func() bool {

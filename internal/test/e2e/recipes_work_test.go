@@ -181,6 +181,8 @@ func drain(t *testing.T, c *Cluster, admin *clientv3.Client) (done []string) {
 		t.Fatal(err)
 	}
 	defer consumer.Close()
+	backlog, _ := workQueue(client).Stats(t.Context()) // only logged
+	defer func() { t.Logf("the test completed %d items of %+v", len(done), backlog) }()
 	eventually(t, "all queued items are done", func() bool {
 		some, err := consumer.TryClaim(t.Context(), 30)
 		if err != nil {

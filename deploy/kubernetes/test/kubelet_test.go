@@ -68,8 +68,9 @@ func startKubelet(c *cluster) *kubelet {
 	c.Cleanup(func() {
 		<-done
 		if c.Failed() {
-			out, _ := c.try("kubectl get pods,pvc -o wide; kubectl events --types Warning | tail; tail scheduler.log store.log; " +
-				"for log in logs/*; do echo $log; grep -v 'health check failed' $log | uniq -s 40 -w 150 | tail -n 12 | cut -c 1-600; done")
+			out, _ := c.try("kubectl get pods,pvc -o wide; kubectl events --types Warning | tail; " +
+				"tail scheduler.log store.log; for log in logs/*; do echo $log; " +
+				"grep -v 'health check failed' $log | uniq -s 40 -w 150 | tail -n 12 | cut -c 1-600; done")
 			c.Log(out)
 		}
 	})

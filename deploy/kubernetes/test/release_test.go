@@ -286,8 +286,9 @@ func TestSecureRelease(t *testing.T) {
 	c.clearLogs()
 	c.loseVolumes("0,1")
 	c.awaitLog("muster-0", "looking for the cluster")
-	if out := c.run(c.readme("backup status")); !strings.Contains(out, "to revision") || !strings.Contains(out, `"Revision"`) {
-		t.Errorf("the two revisions are not shown:\n%s", out)
+	shown := c.run(c.readme("backup status"))
+	if !strings.Contains(shown, "to revision") || !strings.Contains(shown, `"Revision"`) {
+		t.Errorf("the two revisions are not shown:\n%s", shown)
 	}
 	c.follow("--snapshot -")
 	for _, block := range []string{"snapshot restore -", "recovery.from=/var"} {

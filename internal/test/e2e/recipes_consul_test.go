@@ -83,6 +83,10 @@ func TestSessionLocksUnderFaults(t *testing.T) {
 		}
 		pause(n.between(300, 2000))
 	}
+	// An abandoned session lasts for twice its TTL, and each election starts that time again. It can
+	// therefore hold a lock throughout a short run.
+	cluster.Eventually(t, minSessionTurns*2*sessionTTL+waitTimeout, 200*time.Millisecond,
+		"each lock has had enough turns", clients.haveEnoughTurns)
 	stop()
 	clients.check(admin)
 
@@ -98,8 +102,9 @@ func TestSessionLocksUnderFaults(t *testing.T) {
 }
 
 const (
-	sessionLocks = 4
-	sessionTTL   = 10 * time.Second
+	sessionLocks    = 4
+	sessionTTL      = 10 * time.Second
+	minSessionTurns = 3 // of each lock, for a meaningful check
 )
 
 // A sessionTurn is a period in which a session certainly held a key.
@@ -110,6 +115,8 @@ type sessionTurn struct {
 	sums     []int         // the counter's values that the holder wrote
 	doubtful bool          // the outcome of the last write is unknown
 }
+
+func (turn sessionTurn) empty() bool { return len(turn.sums) == 0 }
 
 type sessionClients struct {
 	t      *testing.T
@@ -178,6 +185,7 @@ func (c *sessionClients) takeTurn(ctx context.Context, rng *rand.Rand, lock int)
 	}
 	switch end := rng.IntN(50); {
 	case end == 0:
+		c.t.Logf("a holder abandons lock %d", lock)
 	case end < 25:
 		turn.delay = 0
 		c.call(rng, "PUT", "kv/"+key+"?release="+id, "")
@@ -208,6 +216,15 @@ func (c *sessionClients) add(rng *rand.Rand, lock int, turn *sessionTurn) bool {
 	return status == http.StatusOK
 }
 
+// haveEnoughTurns reports whether each lock has had minSessionTurns turns with an addition.
+func (c *sessionClients) haveEnoughTurns() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return !slices.ContainsFunc(c.turns[:], func(turns []sessionTurn) bool {
+		return len(slices.DeleteFunc(slices.Clone(turns), sessionTurn.empty)) < minSessionTurns
+	})
+}
+
 func (c *sessionClients) check(admin *clientv3.Client) {
 	t := c.t
 	for lock, turns := range c.turns {
@@ -219,11 +236,8 @@ func (c *sessionClients) check(admin *clientv3.Client) {
 				doubtful++
 			}
 		}
-		turns = slices.DeleteFunc(turns, func(turn sessionTurn) bool { return len(turn.sums) == 0 })
+		turns = slices.DeleteFunc(turns, sessionTurn.empty)
 		slices.SortFunc(turns, func(a, b sessionTurn) int { return a.from.Compare(b.from) })
-		if len(turns) < 3 {
-			t.Fatalf("lock %d had %d turns, which is too few for a meaningful check", lock, len(turns))
-		}
 		for i, next := range turns[1:] {
 			if last := turns[i]; next.from.Before(last.to.Add(last.delay)) {
 				t.Errorf("lock %d was acquired too early:\n%+v\n%+v", lock, last, next)

@@ -229,7 +229,7 @@ func TestABurstOfUserSignalsDoesNotCrowdOutAStop(t *testing.T) {
 
 	for range 50 {
 		p.signal(t, syscall.SIGUSR1)
-		time.Sleep(5 * time.Millisecond) // or the kernel merges them
+		time.Sleep(5 * time.Millisecond) //nolint:forbidigo // otherwise the kernel merges the signals
 	}
 	p.signal(t, syscall.SIGTERM)
 	p.await(t, "draining")

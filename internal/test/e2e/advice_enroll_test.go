@@ -38,8 +38,11 @@ func TestEnrollingAgainAsToldAfterARestoreKeepsTheRights(t *testing.T) {
 		hosts[node] = newEnrolledHost(t, hostWithWeb+"node-name: "+node+"\n")
 		hosts[node].run(t, nil, "--enroll-file", c.TokenFile(t, strings.Fields("--for=agent "+rights)...))
 	}
-	const enrollAnn = " | muster ctl enroll --enroll-file - --profile ann"
-	sh.Run(t, "muster ctl token create --for client --name ann --role conf"+enrollAnn)
+	profiles := map[string]string{"ann": "ann", "billing": `"./the app's"`}
+	for name, profile := range profiles {
+		sh.Run(t, "muster ctl token create --for client --role conf --name "+name+
+			" | muster ctl enroll --enroll-file - --profile "+profile)
+	}
 	rights := func() (list []string) {
 		for line := range strings.Lines(c.Ctl(t, "identity", "list")) {
 			user, _, _ := strings.Cut(line, ",")
@@ -64,13 +67,17 @@ func TestEnrollingAgainAsToldAfterARestoreKeepsTheRights(t *testing.T) {
 		h.launch(t, nil, "--enroll-file", filepath.Join(sh.Dir, node))
 		h.Await(t, waitTimeout, "enrolled with the new token")
 	}
-	refusal, _ := sh.Try(t, "muster ctl --profile ann get conf/colour")
-	sh.Run(t, paste.Command(t, refusal, "muster ctl token create")+enrollAnn)
+	for _, profile := range profiles {
+		get := "muster ctl get conf/colour --profile " + profile
+		refusal, _ := sh.Try(t, get)
+		sh.Run(t, paste.Command(t, refusal, "muster ctl token create")+" > token")
+		sh.Run(t, paste.Command(t, refusal, "muster ctl enroll", "FILE", "token"))
+		wantText(t, sh.Run(t, get), "blue")
+	}
 
 	if after := strings.Join(rights(), "\n"); after != before {
 		t.Errorf("got the rights\n%s\nwant\n%s", after, before)
 	}
-	wantText(t, sh.Run(t, "muster ctl --profile ann get conf/colour"), "blue")
 }
 
 func TestALinkEnrollsAgainAsToldAfterARestore(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 	"github.com/musterhq/muster/internal/identity/profile"
@@ -220,8 +221,9 @@ func (g *globals) profileAdvice(err error) string {
 	anonymous := g.user != "" || g.token != ""
 	switch problem := p.Problem(); {
 	case errors.Is(err, sdk.ErrUnauthenticated) && !anonymous:
-		advice := fmt.Sprintf("the command used the identity %s from the profile in %s; "+
-			"with a new token, 'muster ctl enroll' replaces a revoked identity", p.User(), p.Dir())
+		advice := fmt.Sprintf("the command used the identity %s from the profile in %s; with a new token, "+
+			"`muster ctl enroll --enroll-file FILE --profile %s` replaces a revoked identity",
+			p.User(), p.Dir(), termescape.ShellWord(profile.Name(p.Dir())))
 		if slices.Contains(p.Rights().Roles, rootRole) {
 			advice += "; " + adviceNewAdmin
 		}

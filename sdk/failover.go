@@ -36,6 +36,7 @@ type failover struct {
 	tlsCreds credentials.TransportCredentials // for TLS endpoints
 	log      *slog.Logger
 	root     context.Context // parent of the members' goroutines; never canceled
+	done     chan struct{}   // closed when the client is closed
 	auth     authenticator
 	binding  *binding.Binding
 	pulse    pulse.Tracker
@@ -72,6 +73,7 @@ func newFailover(root context.Context, cfg Config, log *slog.Logger) (*failover,
 	f := &failover{cfg: cfg, tlsCreds: secured, log: log, root: root, binding: newBinding(&cfg)}
 	f.auth.account = cmp.Or(cfg.Internal.Account, signin.NewAccount())
 	f.mu.changed = make(chan struct{})
+	f.done = make(chan struct{})
 	f.handshakes = make(chan struct{}, 1)
 	f.mu.pace.pauses = retry.Backoff{First: firstPause, Max: maxPause, Jitter: 0.25}
 	f.mu.side = make(map[string]*member)
@@ -91,6 +93,9 @@ func (f *failover) signal() {
 
 func (f *failover) close() error {
 	f.mu.Lock()
+	if !f.mu.closed {
+		close(f.done)
+	}
 	f.mu.closed = true
 	if f.mu.tidy != nil {
 		f.mu.tidy.Stop()
@@ -325,7 +330,7 @@ func (f *failover) backoff(ctx context.Context, attempt int) bool {
 	}
 	// Always sleep briefly, so that a flapping connection cannot cause a busy loop.
 	floor := min(d, 10*time.Millisecond)
-	return retry.Sleep(ctx, floor) && wait(ctx, d-floor, changed) == nil
+	return wait(ctx, floor, f.done) == nil && wait(ctx, d-floor, changed) == nil
 }
 
 // wait blocks until d has passed or the given channel is closed, and returns nil. If ctx ends

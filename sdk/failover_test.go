@@ -421,3 +421,21 @@ func TestCredentialsWorkWithAuthenticationDisabled(t *testing.T) {
 		}
 	})
 }
+
+func TestCloseEndsACallThatWaitsToRetry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := openFake(t, Config{}, refusing(rpctypes.ErrGRPCNoLeader))
+		done := make(chan error)
+		go func() {
+			_, err := c.Get(t.Context(), "k")
+			done <- err
+		}()
+		synctest.Wait()
+
+		start := time.Now()
+		c.Close()
+		if err := <-done; !errors.Is(err, ErrClosed) || time.Since(start) > 0 {
+			t.Errorf("got %v after %v; want ErrClosed at once", err, time.Since(start))
+		}
+	})
+}

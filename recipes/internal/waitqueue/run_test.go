@@ -21,7 +21,12 @@ func openWithOutages(t *testing.T, m *membertest.Member) (*sdk.Client, func()) {
 	network := new(membertest.Network)
 	network.Set("m:1", m)
 	c := must.Have(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"m:1"}, Dial: network.Dial}))(t)
-	t.Cleanup(func() { c.Close() })
+	t.Cleanup(func() {
+		// A deletion that Close interrupts pauses before its next attempt, when the fake clock has
+		// stopped. Let those that the outage delayed finish first.
+		<-time.After(10 * time.Second)
+		c.Close()
+	})
 	return c, func() {
 		network.Set("m:1", nil)
 		<-time.After(40 * time.Second)

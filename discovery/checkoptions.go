@@ -23,7 +23,10 @@ type CheckOptions struct {
 	Status []string
 	// Body is a regular expression that the first 64 KiB of an http or udp response must match.
 	Body string
-	// HideBody keeps the response body out of an http check's output.
+	// StoreBody stores the start of a failing http response's body in the registry, where everyone
+	// who may read the service sees it. By default, only the check's own host shows the body.
+	StoreBody bool `json:",omitempty"`
+	// HideBody keeps the body out of the output on the check's own host too. It overrides StoreBody.
 	HideBody bool
 	// TLS configures an https check, and turns TLS on for a tcp or grpc check.
 	TLS *CheckTLS
@@ -50,7 +53,7 @@ func (p *problems) checkOptions(kind CheckKind, o *CheckOptions) {
 		{"method", o.Method != "", isHTTP},
 		{"headers", len(o.Headers) > 0, isHTTP},
 		{"redirects", o.Redirects, isHTTP},
-		{"hide_body", o.HideBody, isHTTP},
+		{"hide_body", o.HideBody || o.StoreBody, isHTTP},
 		{"expect.status", len(o.Status) > 0, isHTTP},
 		{"send", o.Send != "", hasPayload},
 		{"expect.body", o.Body != "", hasPayload},

@@ -62,6 +62,8 @@ type CheckConfig struct {
 	HideBody  bool                `yaml:"hide_body" json:",omitempty"`
 	Expect    *ExpectConfig       `yaml:"expect"`
 	TLS       *discovery.CheckTLS `yaml:"tls"`
+	// StoreBody is documented in discovery.CheckOptions. In a file, "hide_body: false" sets it.
+	StoreBody bool `yaml:"-" json:",omitempty"`
 
 	// Registrant is the user who defined the check. The default is the service's registrant.
 	Registrant string `yaml:"-" json:",omitempty"`
@@ -136,7 +138,10 @@ func validateCheck(ch discovery.Check) error {
 
 // options returns the check's options, or nil if none is set.
 func (c *CheckConfig) options() *discovery.CheckOptions {
-	o := discovery.CheckOptions{Method: strings.ToUpper(c.Method), Send: c.Send, Redirects: c.Redirects, HideBody: c.HideBody, TLS: c.TLS}
+	o := discovery.CheckOptions{
+		Method: strings.ToUpper(c.Method), Send: c.Send, Redirects: c.Redirects, TLS: c.TLS,
+		HideBody: c.HideBody, StoreBody: c.StoreBody && c.HTTP != "",
+	}
 	if c.Headers != nil {
 		o.Headers = *c.Headers
 	}

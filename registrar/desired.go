@@ -37,6 +37,14 @@ type desiredRecord struct {
 	probing, unprobed bool
 	// reasonDue is when the rate limit allows a newer health reason, or zero if there is none.
 	reasonDue time.Time
+	// localReason says why a starting instance gets no traffic, if this host's log may say more
+	// about that than health.Reason does.
+	localReason string
+}
+
+// loggedReason returns the reason of a starting instance as this host's log shows it.
+func (w desiredRecord) loggedReason() string {
+	return checkreason.Shorten(cmp.Or(w.localReason, w.health.Reason))
 }
 
 // same reports whether w and other have the same record and the same statuses.
@@ -125,6 +133,7 @@ func computeDesired(
 type checkSummary struct {
 	health          discovery.Health
 	failing, output string          // the first check with the worst status, and its output on one line
+	localOutput     string          // output with the HTTP response's body, if there is one to show
 	maxReason       int             // the size limit for a reason that includes output
 	check           discovery.Check // the definition of the failing check
 	// unsettled is set if the failing check's last result differs from its status, so that output
@@ -213,6 +222,9 @@ func (t *healthTracker) apply(w *desiredRecord, v checkSummary, adopted bool, no
 		// drain.
 		w.instance.State = discovery.StateStarting
 		reason = startingReason(v.failing, v.output, len(h.Checks) > 1)
+		if v.localOutput != "" {
+			w.localReason = startingReason(v.failing, v.localOutput, len(h.Checks) > 1)
+		}
 		v.maxReason = max(v.maxReason, len(startingPrefix)+discovery.MaxReason)
 	} else if v.failing != "" {
 		reason = v.failing + ": " + v.output

@@ -73,6 +73,19 @@ func (s *ServiceConfig) UnmarshalYAML(read func(any) error) error {
 	return err
 }
 
+// UnmarshalYAML decodes a check, and sets c.StoreBody if hide_body is explicitly false.
+func (c *CheckConfig) UnmarshalYAML(read func(any) error) error {
+	type plain CheckConfig
+	if err := read((*plain)(c)); err != nil {
+		return err
+	}
+
+	again := plain{HideBody: true} // stays true if the field is omitted
+	err := read(&again)
+	c.StoreBody = !again.HideBody
+	return err
+}
+
 // findUnsupported returns an error for each reserved field in v, recursively.
 func findUnsupported(v yamlfile.Value, path string) (found []error) {
 	for _, item := range v.Items {

@@ -21,19 +21,28 @@ const noResult = "no result yet"
 
 // describeFailure makes the check with the given ID the one that explains the instance's health.
 func (v *checkSummary) describeFailure(id string, c discovery.Check, st probe.State) {
-	output, body, _ := strings.Cut(st.Output, "\n")
+	summary, body, _ := strings.Cut(st.Output, "\n")
 	v.failing, v.check, v.maxReason = id, c, discovery.MaxReason
+	v.output, v.localOutput = oneLine(summary), ""
+
 	// The output may still come from an earlier definition of the check, which showed the body.
-	hidden := c.Confined || c.Options != nil && c.Options.HideBody
-	// The body of a passing response is not stored: it explains no failure.
-	if c.Kind == discovery.CheckHTTP && !hidden && st.Last != discovery.StatusPassing && strings.TrimSpace(body) != "" {
-		output, v.maxReason = output+": "+body, maxBodyReason
+	hidden := c.Confined || (c.Options != nil && c.Options.HideBody)
+	explains := st.Last != discovery.StatusPassing && strings.TrimSpace(body) != ""
+	if c.Kind == discovery.CheckHTTP && !hidden && explains {
+		v.localOutput = oneLine(summary + ": " + body)
+		if c.Options != nil && c.Options.StoreBody {
+			v.output, v.maxReason = v.localOutput, maxBodyReason
+		}
 	}
-	v.output = strings.Join(strings.Fields(termescape.Strip(output)), " ")
+
 	v.unsettled = st.Last != st.Status
 	if st.At.IsZero() { // the check has no result yet, but its output may say why
 		v.unsettled, v.output = st.Output == "", cmp.Or(v.output, noResult)
 	}
+}
+
+func oneLine(output string) string {
+	return strings.Join(strings.Fields(termescape.Strip(output)), " ")
 }
 
 // maxReport is the size limit of a text in discovery.Health.Reports.

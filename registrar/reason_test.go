@@ -1,8 +1,10 @@
 package registrar
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"log/slog"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -18,7 +20,7 @@ func TestStoredOutputFollowsAFailingCheckAtALimitedRate(t *testing.T) {
 		var body atomic.Value
 		body.Store("")
 		f := newFake()
-		cfg := config(t, strings.Replace(checkedConfig, "tcp: http", "http: /", 1))
+		cfg := config(t, strings.Replace(checkedConfig, "tcp: http", "http: /, hide_body: false", 1))
 		r, err := Open(t.Context(), cfg, Options{Store: f, Probe: func(context.Context, discovery.Check) probe.Result {
 			if body.Load() == "" {
 				return probe.Result{Status: discovery.StatusPassing, Output: "200 from web\nconfidential"}
@@ -56,6 +58,48 @@ func TestStoredOutputFollowsAFailingCheckAtALimitedRate(t *testing.T) {
 	})
 }
 
+func TestBodyOfAFailingResponseStaysOnItsHostByDefault(t *testing.T) {
+	const page = "no database"
+	for _, c := range []struct {
+		field          string
+		stored, logged bool
+	}{
+		{"", false, true},
+		{", hide_body: false", true, true},
+		{", hide_body: true", false, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var log bytes.Buffer
+			f := newFake()
+			cfg := config(t, strings.Replace(checkedConfig, "tcp: http", "http: /"+c.field, 1))
+			r, err := Open(t.Context(), cfg, Options{
+				Store: f, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+				Probe: func(context.Context, discovery.Check) probe.Result {
+					return probe.Result{Status: discovery.StatusCritical, Output: "500 from http://web/\n" + page}
+				},
+			})
+			noError(t, err)
+			pass(10 * time.Second)
+			reason := f.snapshot()[discovery.Ref{NS: "default", Svc: "web", ID: "h1-web"}].Health.Reason
+			noError(t, r.Close(t.Context()))
+
+			if !strings.Contains(reason, "500 from http://web/") || strings.Contains(reason, page) != c.stored {
+				t.Errorf("with %q, the stored reason is %q", c.field, reason)
+			}
+			if strings.Contains(log.String(), page) != c.logged {
+				t.Errorf("with %q, the log is:\n%s", c.field, &log)
+			}
+		})
+	}
+}
+
+func TestHideBodyMayBeFalseForAnyKindOfCheck(t *testing.T) {
+	cfg := config(t, strings.Replace(checkedConfig, "tcp: http", "tcp: http, hide_body: false", 1))
+	if o := cfg.Services[0].Checks[0].options(); o != nil {
+		t.Errorf("got the options %+v, want none", o)
+	}
+}
+
 func TestReasonThatKeepsChangingIsStoredEveryFiveMinutes(t *testing.T) {
 	var l reasonLimiter
 	began, last, changes := time.Unix(1e9, 0), "", []int{}
@@ -86,14 +130,17 @@ func TestReasonIsShortenedForAFullStoreUntilTheStatusChanges(t *testing.T) {
 	check(maxBodyReason)
 }
 
-func TestOnlyTrustedHTTPChecksStoreMoreThanOneLine(t *testing.T) {
+func TestOnlyTrustedHTTPChecksThatAskForItStoreMoreThanOneLine(t *testing.T) {
+	store := &discovery.CheckOptions{StoreBody: true}
 	failed := probe.State{Status: discovery.StatusCritical, Last: discovery.StatusCritical, At: time.Unix(1e9, 0), Output: "fir\x07st\nsecond"}
 	for _, c := range []struct {
 		check discovery.Check
 		want  string
 	}{
-		{discovery.Check{Kind: discovery.CheckHTTP}, "first: second"},
-		{discovery.Check{Kind: discovery.CheckHTTP, Confined: true}, "first"},
+		{discovery.Check{Kind: discovery.CheckHTTP}, "first"},
+		{discovery.Check{Kind: discovery.CheckHTTP, Options: &discovery.CheckOptions{}}, "first"},
+		{discovery.Check{Kind: discovery.CheckHTTP, Options: store}, "first: second"},
+		{discovery.Check{Kind: discovery.CheckHTTP, Options: store, Confined: true}, "first"},
 		{discovery.Check{Kind: discovery.CheckExec}, "first"},
 		{discovery.Check{Kind: discovery.CheckTTL}, "first"},
 	} {
@@ -109,7 +156,7 @@ func TestChangedCheckReplacesTheReasonAtOnce(t *testing.T) {
 	in := discovery.Instance{NS: "default", Svc: "web", ID: "a"}
 	trackers, now := map[discovery.Ref]*healthTracker{}, time.Unix(1e9, 0)
 	reason := func(hide bool, output string) string {
-		check := discovery.Check{Kind: discovery.CheckHTTP, Options: &discovery.CheckOptions{HideBody: hide}}
+		check := discovery.Check{Kind: discovery.CheckHTTP, Options: &discovery.CheckOptions{StoreBody: !hide}}
 		st := probe.State{Status: discovery.StatusCritical}
 		if output != "" {
 			st.Last, st.At, st.Decided, st.Output = st.Status, now, true, output

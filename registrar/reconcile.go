@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/registry/checkreason"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -221,7 +220,7 @@ func (a *agent) register(
 		switch {
 		case w.instance.State == discovery.StateStarting:
 			a.logger.Info("registered an instance; it does not receive traffic yet",
-				"instance", ref.String(), "at", endpoints(&w.instance), "reason", checkreason.Shorten(w.health.Reason))
+				"instance", ref.String(), "at", endpoints(&w.instance), "reason", w.loggedReason())
 		case !again || old.state == discovery.StateStarting:
 			a.logger.Info("registered", "instance", ref.String(), "at", endpoints(&w.instance))
 		}
@@ -285,7 +284,7 @@ func (a *agent) setHealth(ctx context.Context, desired map[discovery.Ref]desired
 		delete(a.rejected, ref)
 		if h.state == discovery.StateStarting {
 			a.logger.Warn("instance does not receive traffic yet",
-				"instance", ref.String(), "reason", checkreason.Shorten(h.health.Reason))
+				"instance", ref.String(), "reason", desired[ref].loggedReason())
 		}
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -52,7 +53,8 @@ func (a *attempt) http(ctx context.Context) Result {
 		if u := (*url.Error)(nil); errors.As(err, &u) {
 			err = u.Err // omit the URL, so that the cause fits in the check's output
 		}
-		return failed(errors.New(redact.Text(a.conceal(explainTimeout(ctx, err).Error(), req.URL))))
+		summary, quoted := cutQuotation(redact.Text(a.conceal(explainTimeout(ctx, err).Error(), req.URL)))
+		return failed(errors.New(a.withBody(summary, quoted)))
 	}
 	defer func() { _ = resp.Body.Close() }()
 	return a.evaluate(ctx, resp)
@@ -82,7 +84,8 @@ func (a *attempt) evaluate(ctx context.Context, resp *http.Response) Result {
 	code := strconv.Itoa(resp.StatusCode)
 	out := code + " from " + redact.URL(a.Target)
 	if err != nil {
-		return failed(fmt.Errorf("%s, truncated: %s", out, a.conceal(explainTimeout(ctx, err).Error(), resp.Request.URL)))
+		summary, quoted := cutQuotation(a.conceal(explainTimeout(ctx, err).Error(), resp.Request.URL))
+		return failed(errors.New(a.withBody(out+", truncated: "+summary, quoted)))
 	}
 	if to := resp.Header.Get("Location"); to != "" && code[0] == '3' {
 		out += " to " + a.conceal(redact.URL(to), resp.Request.URL) + " (redirects are not followed)"
@@ -100,8 +103,28 @@ func (a *attempt) evaluate(ctx context.Context, resp *http.Response) Result {
 	}
 	notReady := resp.StatusCode >= http.StatusBadGateway && resp.StatusCode <= http.StatusGatewayTimeout
 	a.evidence.wrongAnswer.Store(status == discovery.StatusCritical && !notReady)
-	if len(body) > 0 && !a.Confined && !a.Options.HideBody {
-		out += "\n" + redact.Text(a.conceal(string(body[:min(len(body), MaxOutput)]), resp.Request.URL))
+	shown := redact.Text(a.conceal(string(body[:min(len(body), MaxOutput)]), resp.Request.URL))
+	return Result{Status: status, Output: Clip(a.withBody(out, shown), MaxOutput)}
+}
+
+// withBody returns a check's output. Its first line is stored in the registry, so whatever the
+// application wrote goes on the following lines.
+func (a *attempt) withBody(summary, body string) string {
+	if body == "" || a.Confined || a.Options.HideBody {
+		return summary
 	}
-	return Result{Status: status, Output: Clip(out, MaxOutput)}
+	return summary + "\n" + body
+}
+
+// quotation matches the errors in which net/http quotes a response that is not valid HTTP.
+var quotation = regexp.MustCompile(`(?s)^(.*?malformed (?:HTTP|MIME)[A-Za-z ]*?)(?:: | ("))(.*)`)
+
+// cutQuotation splits an error's text before the part that quotes the response. A program that
+// fails before it has sent its headers may write its error page in their place.
+func cutQuotation(text string) (summary, quoted string) {
+	m := quotation.FindStringSubmatch(text)
+	if m == nil {
+		return text, ""
+	}
+	return m[1], m[2] + m[3]
 }

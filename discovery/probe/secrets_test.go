@@ -75,6 +75,30 @@ func TestOutputHasTheBodyWithoutSecretsUnlessItIsHidden(t *testing.T) {
 	}
 }
 
+func TestFirstLineQuotesNoMalformedResponse(t *testing.T) {
+	for _, response := range []string{
+		"password=sesame\r\n\r\n",
+		"error: sesame is wrong\r\n\r\n",
+		"sesame 500 is wrong\r\n\r\n",
+		"HTTP/1.1 500 Error\r\nthe password sesame is wrong\r\n\r\n",
+		"HTTP/1.1 500 Error\r\n sesame is wrong\r\n\r\n",
+		"HTTP/1.1 500 Error\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nsesame is wrong\r\n\r\n",
+	} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			conn, _, _ := http.NewResponseController(w).Hijack()
+			fmt.Fprint(conn, response)
+			conn.Close()
+		}))
+		t.Cleanup(server.Close)
+
+		got := new(Prober).Probe(t.Context(), discovery.Check{Kind: discovery.CheckHTTP, Target: server.URL}).Output
+		first, rest, _ := strings.Cut(got, "\n")
+		if !strings.Contains(first, "malformed") || strings.Contains(first, "sesame") || !strings.Contains(rest, "sesame") {
+			t.Errorf("%q: got %q, want the response only after the first line", response, got)
+		}
+	}
+}
+
 func TestPartsOfCredentialsAreConcealed(t *testing.T) {
 	for _, c := range []struct{ query, authorization, send, echo, want string }{
 		{send: "open sesame\n", echo: "bad request: open sesame", want: "bad request: …"},

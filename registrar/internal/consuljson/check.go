@@ -32,8 +32,8 @@ type Check struct {
 	// Namespace selects the service of a check that is registered separately.
 	Namespace string `json:"-"`
 
-	// HideBody keeps the response body out of an HTTP check's output. Consul has no such field.
-	HideBody bool `json:",omitempty"`
+	// HideBody is the hide_body of Muster's own checks. Consul has no such field.
+	HideBody *bool `json:",omitempty"`
 }
 
 // UnmarshalJSON implements json.Unmarshaler.
@@ -89,7 +89,10 @@ func (c Check) config(serviceID string) (registrar.CheckConfig, error) {
 		out.Consul.WarnAfter = int(c.FailuresBeforeWarning)
 	}
 	if c.HTTP != "" {
-		out.Method, out.Send, out.Redirects, out.HideBody = c.Method, c.Body, !c.DisableRedirects, c.HideBody
+		out.Method, out.Send, out.Redirects = c.Method, c.Body, !c.DisableRedirects
+		if c.HideBody != nil {
+			out.HideBody, out.StoreBody = *c.HideBody, !*c.HideBody
+		}
 		var headers map[string]string
 		if out.HTTP, headers = c.request(); len(headers) > 0 {
 			out.Headers = &headers

@@ -97,15 +97,20 @@ func FuzzConsulService(f *testing.F) {
 }
 
 func TestHideBodyAppliesWhereverACheckIsDefined(t *testing.T) {
-	const check = `"http": "http://localhost/up", "hide_body": true`
-	services, external, err := ParseFile([]byte(`{"service": {"name": "a", "id": "a", "check": {` + check + `}},
-		"checks": [{"name": "same", "service_id": "a", ` + check + `}, {"name": "other", "service_id": "b", ` + check + `}]}`))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, c := range []registrar.CheckConfig{services[0].Checks[0], services[0].Checks[1], external[0].Check} {
-		if !c.HideBody {
-			t.Errorf("check %q shows the body", c.ID)
+	for field, want := range map[string]registrar.CheckConfig{
+		``: {}, `, "hide_body": true`: {HideBody: true}, `, "hide_body": false`: {StoreBody: true},
+	} {
+		check := `"http": "http://localhost/up"` + field
+		services, external, err := ParseFile([]byte(`{"service": {"name": "a", "id": "a", "check": {` + check + `}},
+			"checks": [{"name": "same", "service_id": "a", ` + check + `},
+				{"name": "other", "service_id": "b", ` + check + `}]}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, c := range []registrar.CheckConfig{services[0].Checks[0], services[0].Checks[1], external[0].Check} {
+			if c.HideBody != want.HideBody || c.StoreBody != want.StoreBody {
+				t.Errorf("%s: check %q has HideBody %v and StoreBody %v", check, c.ID, c.HideBody, c.StoreBody)
+			}
 		}
 	}
 }

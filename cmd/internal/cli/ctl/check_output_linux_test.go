@@ -5,9 +5,10 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -30,17 +31,18 @@ func TestAnErrorPageIsStoredButNotDisplayed(t *testing.T) {
 	address, _ := url.Parse(app.URL)
 
 	sh := newShell(t)
-	sidecar, err := program.Start(program.NewOutput(), t.TempDir(), nil, sh.binary, "registrar", "run",
-		"--endpoints", sh.endpoint, "--name=web", "--id=a", "--node=h1", "--addr", address.Hostname(),
-		"--port", address.Port(), "--check=http:/", "--check-interval=100ms", "--drain-delay=0", "--", "sleep", "600")
+	file := filepath.Join(t.TempDir(), "registrar.yaml")
+	config := fmt.Sprintf("node: {name: h1}\nservices: [{name: web, id: a, addr: %s, ports: {http: %s}, "+
+		"checks: [{http: /, interval: 100ms, hide_body: false}]}]", address.Hostname(), address.Port())
+	if err := os.WriteFile(file, []byte(config), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	sidecar, err := program.Start(program.NewOutput(), t.TempDir(), nil, sh.binary, "registrar",
+		"--endpoints", sh.endpoint, "--config", file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
-		_ = sidecar.Cmd.Process.Signal(syscall.SIGTERM) // SIGKILL would leave its command behind
-		sidecar.ExitsWithin(testTimeout)
-		sidecar.Kill()
-	})
+	t.Cleanup(sidecar.Kill)
 
 	await := func(args, want string) {
 		t.Helper()

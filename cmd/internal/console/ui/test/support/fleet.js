@@ -32,7 +32,7 @@ class App {
 
   /** Returns an entry for the list `services` in an agent's configuration. */
   service(name, id) {
-    return { name, id, ports: { http: this.port }, checks: [{ http: '/', interval: '1s', fall: 2, rise: 1 }] }
+    return { name, id, ports: { http: this.port }, checks: [{ http: '/', interval: '1s', fall: 2, rise: 1, hide_body: false }] }
   }
 }
 

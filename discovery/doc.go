@@ -44,8 +44,8 @@
 // binary format that this release rejects.
 //
 // A worker, which is an instance without a port, is the one exception to protojson compatibility:
-// its endpoints field is the string "none", so that earlier releases skip the record. Label and
-// LocalID map free-text names to the DNS labels that keys consist of.
+// its endpoints field is the string "none". Label and LocalID map free-text names to the DNS labels
+// that keys consist of.
 //
 // Unknown fields survive decoding and re-encoding at every level (Instance, Endpoint, Locality,
 // Service, Health, Override), so an older registrar cannot strip fields that a newer tool wrote.

@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/internal/consuldef"
 )
 
-// unlistedState begins the stored state of an instance whose address names no host. Release 0.4.0
-// would use the address of its node instead, but gives no traffic to a state that it does not know.
+// unlistedState begins the stored state of an instance whose address names no host. It is part of
+// the stored format.
 const unlistedState = "UNLISTED_"
 
 // encoder writes one JSON object, with members in schema order and zero values omitted.
@@ -124,9 +124,8 @@ func sortedKeys[V any](m map[string]V) []string {
 	return keys
 }
 
-// noEndpoints is stored in place of the endpoint list of a worker, which has no endpoints. Earlier
-// releases cannot decode this value as a list, so they skip the record. That is intended, because
-// older programs assume that Endpoints[0] exists.
+// noEndpoints is stored in place of the endpoint list of a worker, which has no endpoints. It is
+// part of the stored format.
 const noEndpoints = `"none"`
 
 // Encode returns the stored form. Equal instances give equal bytes.
@@ -186,13 +185,13 @@ func (i *Instance) Encode() []byte {
 	e.text("worker_addr", i.Addr)
 	if isObject(i.Consul) {
 		if consuldef.IsUnlisted(i.Consul) {
-			e.key("consul_unlisted") // release 0.4.0 rewrites "consul" without the fields that it does not know
+			e.key("consul_unlisted")
 		} else {
 			e.key("consul")
 		}
 		e.b = append(e.b, i.Consul...)
 	}
-	e.uint("dns_ttl_hint", uint64(i.DNSTTLHint)) // last, where older releases put unknown fields
+	e.uint("dns_ttl_hint", uint64(i.DNSTTLHint)) // last, as in the stored records, whose bytes are compared
 	e.close(i.unknown)
 	return e.b
 }

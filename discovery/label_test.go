@@ -47,7 +47,7 @@ func TestDistinctNamesMapToDistinctLabels(t *testing.T) {
 	}
 }
 
-func TestAWorkerSurvivesEncodingAndEarlierReleasesSkipIt(t *testing.T) {
+func TestAWorkerSurvivesEncodingInItsStoredForm(t *testing.T) {
 	in := Instance{NS: "default", Svc: "job", ID: "a", Worker: true, Addr: "10.0.0.1", OriginalName: "Job", OriginalID: "A", Source: "api", DC: "eu"}
 	out, err := DecodeInstance(in.Ref(), in.Encode())
 	if err != nil || !out.Worker || out.DC != "" || string(out.EncodeKnown()) != string(in.Encode()) || out.Validate(Naming{}) != nil {
@@ -60,7 +60,7 @@ func TestAWorkerSurvivesEncodingAndEarlierReleasesSkipIt(t *testing.T) {
 		return eachElement(val, func(string) error { return nil })
 	}
 	if eachMember(string(in.Encode()), asReleased) == nil {
-		t.Error("earlier releases would hand the worker to programs that read Endpoints[0]")
+		t.Error("the stored form of a worker has changed")
 	}
 }
 

@@ -10,8 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace"
 )
 
-// AuditPermission returns the permission that makes a role's holders auditors. To a member of 0.7.0
-// or earlier it is an ordinary one.
+// AuditPermission returns the permission that makes a role's holders auditors.
 func AuditPermission() *authpb.Permission {
 	return &authpb.Permission{PermType: authpb.Permission_READ, Key: []byte(keyspace.Auditors)}
 }
@@ -25,7 +24,7 @@ func IsAuditPermission(p *authpb.Permission) bool {
 // CheckAudit returns an error unless the user may list everyone's rights. Besides root, a user may do
 // so who has a role with AuditPermission. Among identities, that counts only for clients.
 //
-// The state machine must not call it, because members of earlier releases would decide otherwise.
+// The state machine must not call it, because old logs must replay with the results that they had.
 func (s *State) CheckAudit(user string) error {
 	if err := s.CheckAdmin(user); !errors.Is(err, ErrPermissionDenied) {
 		return err

@@ -8,10 +8,10 @@ import (
 )
 
 // A login that a manually issued certificate obtained is bound to that certificate, of which the
-// replicated state knows nothing. The token therefore carries the certificate's manualcert.Validity: a signed
-// token as a claim, and a simple token at the end of its random part, as the base64url encoding of a
-// version byte and JSON. The token's digest covers it, so the holder cannot change it. Releases up to
-// 0.7.0 accept both kinds of token, and ignore the Validity.
+// replicated state knows nothing. The token therefore carries the certificate's
+// manualcert.Validity: a signed token as a claim, and a simple token at the end of its random part,
+// as the base64url encoding of a version byte and JSON. The token's digest covers it, so the holder
+// cannot change it.
 const boundVersion = 1
 
 // newBoundToken is like newToken, and binds the token to v unless that is nil.

@@ -176,7 +176,7 @@ func (i *Issuer) recordRefusal(c *call, err error) *enroll.Refusal {
 			From: c.from,
 		})
 	}
-	if i.limits.lines.take("", logInterval, time.Now()) {
+	if i.limits.lines.Allow() {
 		args := []any{"from", c.from, "kind", c.Kind, "name", c.Name, "code", r.Code, "reason", r.Message}
 		if i.node.View().Auth.Grant(c.Token) != nil { // anything else might be a secret
 			args = append(args, "token", c.Token)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
+	"golang.org/x/time/rate"
 )
 
 const (
@@ -29,8 +30,9 @@ const (
 
 // limits protects a member from the machines that use the exchange.
 type limits struct {
-	working                  chan struct{}
-	failures, reports, lines *buckets
+	working           chan struct{}
+	failures, reports *buckets
+	lines             *rate.Limiter
 
 	mu    sync.Mutex
 	open  map[string]int // connections by address
@@ -40,7 +42,8 @@ type limits struct {
 func newLimits() *limits {
 	return &limits{
 		working: make(chan struct{}, maxWorking), open: map[string]int{},
-		failures: newBuckets(failureBurst), reports: newBuckets(reportBurst), lines: newBuckets(logBurst),
+		failures: newBuckets(failureBurst), reports: newBuckets(reportBurst),
+		lines: rate.NewLimiter(rate.Every(logInterval), logBurst),
 	}
 }
 
@@ -69,25 +72,26 @@ func (l *limits) disconnect(address string) {
 type buckets struct {
 	burst int
 	mu    sync.Mutex
-	full  *simplelru.LRU[string, time.Time] // when each bucket is full again
+	byKey *simplelru.LRU[string, *rate.Limiter]
 }
 
 func newBuckets(burst int) *buckets {
-	full, _ := simplelru.NewLRU[string, time.Time](maxBuckets, nil) // fails only for a size below 1
-	return &buckets{burst: burst, full: full}
+	byKey, _ := simplelru.NewLRU[string, *rate.Limiter](maxBuckets, nil) // fails only for a size below 1
+	return &buckets{burst: burst, byKey: byKey}
 }
 
 // take removes a token from a bucket that gains one per interval, and reports whether it had one.
 func (b *buckets) take(key string, interval time.Duration, now time.Time) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	full, _ := b.full.Get(key)
-	if full.Before(now) {
-		full = now
+
+	limit := rate.Every(interval)
+	bucket, ok := b.byKey.Get(key)
+	if !ok {
+		bucket = rate.NewLimiter(limit, b.burst)
+		b.byKey.Add(key, bucket)
+	} else if bucket.Limit() != limit { // the interval of reports follows the certificates' lifetime
+		bucket.SetLimitAt(now, limit)
 	}
-	if full = full.Add(interval); full.Sub(now) > time.Duration(b.burst)*interval {
-		return false
-	}
-	b.full.Add(key, full)
-	return true
+	return bucket.AllowN(now, 1)
 }

@@ -111,8 +111,7 @@ func (c *capacities) run(ctx context.Context) {
 	}
 }
 
-// query records a member's capacity. A member that is starting, or runs 0.6.0 or earlier, gives none.
-// The answer of 0.7.0 ignores the volume.
+// query records a member's capacity. A member that is starting gives none.
 func (c *capacities) query(ctx context.Context, member uint64) {
 	ctx, cancel := context.WithTimeout(ctx, capacityInterval)
 	defer cancel()

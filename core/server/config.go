@@ -161,11 +161,6 @@ type Config struct {
 	// expire at once. With the zero value, they all expire.
 	Suspects node.SuspectConfig
 
-	// SoughtKey names a nonexistent key that certain clients read periodically to make themselves
-	// known. The member records the address of each client that reads this key; see
-	// [InProcess.Seekers].
-	SoughtKey string
-
 	// Services registers additional gRPC services. Their methods must be listed in the method table
 	// of core/access.
 	Services []func(grpc.ServiceRegistrar)

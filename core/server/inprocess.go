@@ -61,10 +61,6 @@ func (p InProcess) Owed(prefix string) []watch.Backlog {
 	return p.hub.Backlogs(interval.Prefix([]byte(prefix)))
 }
 
-// Seekers returns the addresses of the clients that have read Config.SoughtKey from this member
-// since the given time.
-func (p InProcess) Seekers(since time.Time) []string { return p.rpc.KeyProbers(since) }
-
 // WaitReady blocks until the member is serving or ctx is done.
 func (p InProcess) WaitReady(ctx context.Context) error { return p.ready(ctx) }
 

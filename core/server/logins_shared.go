@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// usesQuestion precedes a report of authn.Users.TakeUses. Earlier releases ignore it.
+	// usesQuestion precedes a report of authn.Users.TakeUses.
 	usesQuestion = "login uses 1\n"
 	usesTimeout  = 5 * time.Second
 )

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/time/rate"
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/overload"
@@ -50,7 +51,7 @@ type portMux struct {
 	memory     memoryGuard
 	reads      readQueue
 	smallReads readQueue
-	rejections logbudget.Budget
+	rejections *rate.Limiter
 	grpc, http *connQueue
 	// Closed once the gRPC server is ready; if nil, connections do not wait for it.
 	serving  chan struct{}
@@ -79,6 +80,7 @@ func newPortMux(log *slog.Logger, maxConns int, addr net.Addr, received, sent pr
 		log: log, slots: make(chan struct{}, maxConns), timeout: sniffTimeout,
 		turns: access.NewTurnstile(), handshakes: fairshare.NewGate(handshakeTurns()),
 		grpc: newConnQueue(addr), http: newConnQueue(addr), received: received, sent: sent,
+		rejections: logbudget.New(),
 	}
 	m.mu.sniffing = map[net.Conn]struct{}{}
 	m.hosts.conns = map[netip.Addr]int{}
@@ -138,7 +140,7 @@ func (m *portMux) accept(lis net.Listener, protos protocols) {
 		backoff.Reset()
 		c := &clientConn{sniffed: sniffed{Conn: conn}, mux: m, host: hostOf(conn)}
 		if err := c.admit(); err != nil {
-			if m.rejections.Spend(time.Now()) {
+			if m.rejections.Allow() {
 				m.log.Warn("rejected connection on client endpoint", "remote-addr", conn.RemoteAddr().String(),
 					"error", err, "limit", cap(m.slots))
 			}
@@ -169,7 +171,7 @@ func (m *portMux) route(c *clientConn, protos protocols) {
 	m.untrack(c)
 	if err != nil {
 		logf := m.log.Debug // usually a health probe, a silent client or a port scanner
-		if errors.As(err, new(handshakeError)) && m.rejections.Spend(time.Now()) {
+		if errors.As(err, new(handshakeError)) && m.rejections.Allow() {
 			logf = m.log.Warn
 		}
 		logf("rejected connection on client endpoint", "remote-addr", c.RemoteAddr().String(), "error", err)

@@ -27,8 +27,8 @@ func (in *Insight) ExportNamed(gather func(ctx context.Context) []*dto.MetricFam
 	in.named.Store(&gather)
 }
 
-// namedMetrics returns the metrics for a scraper that may read keys. Earlier releases ignored a scrape's
-// credentials, which may be meant for a proxy, so wrong ones yield a metric instead of an error.
+// namedMetrics returns the metrics for a scraper that may read keys. A scrape's credentials may be
+// meant for a proxy, so wrong ones yield a metric instead of an error.
 func (s *Server) namedMetrics(q *http.Request) []*dto.MetricFamily {
 	gather := s.insight.named.Load()
 	if gather == nil {

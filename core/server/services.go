@@ -67,7 +67,6 @@ func (s *Server) rpcConfig(registry *prometheus.Registry) v3rpc.Config {
 			Logger:           s.log,
 		}),
 		Services: append(slices.Clip(s.cfg.Services), s.issuer.Register),
-		ProbeKey: s.cfg.SoughtKey,
 		Version:  EtcdVersion, StorageVersion: storageVersion,
 		MaxMessageBytes:      maxRequest + 512<<10,
 		MaxConcurrentStreams: s.cfg.MaxConcurrentStreams,

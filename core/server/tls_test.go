@@ -74,7 +74,7 @@ func TestNewClusterOnANetworkRequiresClientAuth(t *testing.T) {
 }
 
 // Members must authenticate each other even if only some of their token files have a byte order
-// mark, and even if some of them run earlier releases.
+// mark.
 func TestJoinTokensIgnoreByteOrderMark(t *testing.T) {
 	const secret = "0123456789abcdef0123"
 	cfg := Default()

@@ -81,7 +81,7 @@
 // outage. The topics are saved at Config.File with the suffix ".used".
 //
 // The catalog also copies the whole registry for 20 minutes after each use of [AllTopic], and while
-// the members are too old to serve topics. Snapshots are not partial meanwhile.
+// the server is etcd, which serves no topics. Snapshots are not partial meanwhile.
 //
 // One builder makes both kinds of snapshot, from keys (mirror.go) or from the records of topics
 // (used_draft.go), and one rule of retention applies to both (retain.go). A partial snapshot lists

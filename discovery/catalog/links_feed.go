@@ -123,7 +123,7 @@ func (s *Snapshot) ReadLinks(ctx context.Context, c *sdk.Client, svc ServiceName
 			return nil, err
 		}
 		rev = r.Header.Revision
-		// Roles from earlier releases may not cover the marks.
+		// Roles that earlier releases stored may not cover the marks.
 		marks, err := c.Get(ctx, linkstate.Key(dc, discovery.SuspectMark), sdk.WithPrefix(), sdk.WithRev(rev))
 		if err != nil && !errors.Is(err, sdk.ErrPermissionDenied) {
 			return nil, err

@@ -21,7 +21,7 @@ const (
 type retainedRecord struct {
 	Version  int               `json:"retained"`
 	Services []retainedService `json:"services"`
-	// Hosts is keyed by node name. Release 0.3.0 ignores it.
+	// Hosts is keyed by node name.
 	Hosts map[string]retainedHost `json:"hosts,omitempty"`
 }
 

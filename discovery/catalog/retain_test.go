@@ -201,8 +201,7 @@ func TestUndecodableKeysAreListedUntilCorrected(t *testing.T) {
 }
 
 // The catalog must compare the contents of two listings even if their revisions are equal. It
-// cannot rely on the history ID, because older members and replicas of remote data centres provide
-// none.
+// cannot rely on the history ID, because etcd and replicas of remote data centres provide none.
 func TestListingWithTheSameRevisionsAndOtherContentIsAChange(t *testing.T) {
 	c := newCatalog(Config{})
 	m := newMirror(c)

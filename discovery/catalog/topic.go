@@ -230,8 +230,8 @@ type FollowStatus struct {
 	// Services counts the followed services that exist or have existed, Absent the other followed
 	// service names, and Others the nodes, addresses and lists of names.
 	Services, Absent, Others int
-	// AllInUse is set while [AllTopic] is in use, and Fallback while the members are too old to
-	// serve topics. In both cases the catalog copies the whole registry.
+	// AllInUse is set while [AllTopic] is in use, and Fallback while the server is etcd, which
+	// serves no topics. In both cases the catalog copies the whole registry.
 	AllInUse, Fallback bool
 	// Refused holds the reason for each topic that the member has refused and that is pinned or was
 	// used in the last ten minutes.

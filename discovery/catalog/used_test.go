@@ -221,14 +221,14 @@ func TestWholeRegistryIsCopiedOnlyWhileItIsUsed(t *testing.T) {
 	})
 }
 
-func TestOldMembersAreCopiedWholeUntilTheyAreUpgraded(t *testing.T) {
+func TestEtcdIsCopiedWholeUntilMusterReplacesIt(t *testing.T) {
 	inCluster(t, func(t *testing.T, h *followedCluster) {
 		h.write("inst web/a 10.0.0.1:80", "inst db/a 10.0.0.1:81")
 		old := h.member.Clone(t) // has the same history, but no hub
 		h.network.Set("a:1", old)
 		h.start()
 		if s := h.require(svc("web")); s.Partial() || !h.c.Following().Fallback {
-			t.Fatal("an old member served a partial snapshot")
+			t.Fatal("a server without topics served a partial snapshot")
 		}
 		h.write("inst web/b 10.0.0.2:80")
 		h.await(golden.Write(t, old.Client(t), "inst web/b 10.0.0.2:80"))
@@ -238,7 +238,7 @@ func TestOldMembersAreCopiedWholeUntilTheyAreUpgraded(t *testing.T) {
 		}
 		h.connect()
 		h.pass(70 * time.Second)
-		h.want("after the upgrade", "web[a b] db?", "web", "db")
+		h.want("after the migration", "web[a b] db?", "web", "db")
 		if h.c.Following().Fallback || h.c.Staleness() != 0 {
 			t.Errorf("Following() = %+v, Staleness() = %v", h.c.Following(), h.c.Staleness())
 		}

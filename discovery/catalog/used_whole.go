@@ -113,7 +113,7 @@ func (u *follower) relay(w *wholeCopy, c *Catalog, ch Change) {
 	}
 }
 
-// fallBack starts the whole copy because the members lack the method Follow.
+// fallBack starts the whole copy because the server lacks the method Follow, as etcd does.
 func (u *follower) fallBack(spread time.Duration) {
 	u.mu.Lock()
 	first := !u.mu.fallback
@@ -122,7 +122,7 @@ func (u *follower) fallBack(spread time.Duration) {
 	if !first {
 		return
 	}
-	u.c.logger.Warn("the members are too old to serve single topics; copying the whole registry until they are upgraded")
+	u.c.logger.Warn("the server cannot serve single topics, probably because it is etcd; copying the whole registry")
 	// Hosts that find out together should not list together. One that has topics can wait longer.
 	if u.c.Snapshot() != nil {
 		spread = u.pingInterval()

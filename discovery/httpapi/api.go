@@ -62,10 +62,7 @@ type Config struct {
 	// Owed, if not nil, returns one Debt for each client that has undelivered watch events. It
 	// covers the clients that watch the prefix directly on this member. It is called for the whole
 	// registry, and for the instance prefix of each awaited service.
-	Owed func(prefix string) []Debt
-	// Deaf, if not nil, returns the clients that do not notice when an instance is drained. These
-	// clients watch services on this member but do not read the override keys.
-	Deaf   func() []string
+	Owed   func(prefix string) []Debt
 	Logger *slog.Logger
 	// Heartbeat is how often an idle stream sends a [Bookmark] event. The default is 10 s.
 	Heartbeat time.Duration
@@ -100,9 +97,6 @@ func New(cfg Config) *API {
 	}
 	if cfg.Owed == nil {
 		cfg.Owed = func(string) []Debt { return nil }
-	}
-	if cfg.Deaf == nil {
-		cfg.Deaf = func() []string { return nil }
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	if cfg.Heartbeat <= 0 {

@@ -17,14 +17,6 @@ const (
 	deliveryPollInterval = 10 * time.Millisecond
 )
 
-// hasOverrides reports whether any instance of the named services has an override.
-func hasOverrides(snap *catalog.Snapshot, names []catalog.ServiceName) bool {
-	return slices.ContainsFunc(names, func(n catalog.ServiceName) bool {
-		s := snap.Service(n.NS, n.Name)
-		return s != nil && slices.ContainsFunc(s.WithWorkers(), func(i *catalog.InstanceView) bool { return i.Override != nil })
-	})
-}
-
 // debts returns what is owed to the clients that watch the whole registry, and to those that follow
 // only some services, including one of the named ones.
 func (a *API) debts(names []catalog.ServiceName) []Debt {
@@ -90,9 +82,6 @@ func (a *API) awaitDelivery(w http.ResponseWriter, q *http.Request) error {
 				out.Late = append(out.Late, d.String())
 			}
 			out.Late = append(out.Late, a.hub.lagging(names, rev)...)
-			if hasOverrides(snap, names) {
-				out.Late = append(out.Late, a.cfg.Deaf()...)
-			}
 			for _, n := range names {
 				out.TTL = max(out.TTL, discovery.DefaultDNSTTL)
 				if s := snap.Service(n.NS, n.Name); s != nil {

@@ -22,7 +22,6 @@ import (
 //	lag      on: the catalog is frozen; brief: frozen until awaited;
 //	         blank: it has no snapshot; past: it shows the state at "mark"
 //	owed     a watcher with undelivered events
-//	deaf     a follower that ignores overrides
 type member struct {
 	*sdk.Client
 	cat    *catalog.Catalog
@@ -50,7 +49,6 @@ func (m *member) config() Config {
 		Source: m, Client: m, Permit: m.permit, Await: m.await,
 		Stand: func(ctx context.Context) context.Context { return context.WithValue(ctx, stoodKey{}, true) },
 		Owed:  func(string) []Debt { return []Debt{owed{m, m.fault("owed")}} },
-		Deaf:  func() []string { return strings.Fields(m.fault("deaf")) },
 	}
 }
 

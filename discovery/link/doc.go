@@ -18,8 +18,8 @@
 // reach it. Only this heartbeat marks the replica as current. If the connection stays open but
 // delivers nothing, the replica becomes stale and the replicator reconnects.
 //
-// The replica of a registry includes the addresses of hosts. Release 0.3.0 leaves them out, so a
-// replicator that takes over from that release reads all keys again.
+// The replica of a registry includes the addresses of hosts. A replica that release 0.3.0 stored
+// lacks them, so a replicator that finds one reads all keys again.
 //
 // # Rejected keys
 //

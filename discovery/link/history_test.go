@@ -119,7 +119,7 @@ func TestALocalEditIsUndoneAndIsNoRestore(t *testing.T) {
 }
 
 // The history ID alone cannot detect every replaced source. It stays the same when a disk is rolled
-// back to an earlier state, and members of earlier releases have no history ID at all.
+// back to an earlier state, and etcd has no history ID at all.
 func TestAReplacedSourceIsRecognisedWithoutAHistoryID(t *testing.T) {
 	for name, history := range map[string]func(*centre){
 		"the revision went back":       func(*centre) {},
@@ -161,7 +161,7 @@ func TestACursorOfAnEarlierReleaseResumesAndGainsTheHistory(t *testing.T) {
 		us.link(eu)
 		us.mirrors(eu)
 		equal(t, []any{history.Known(), us.cursor().Source.History}, []any{true, history})
-		// Earlier releases reject cursors of any other version.
+		// The previous release rejects cursors of any other version.
 		contains(t, us.under(linkstate.CursorKey("eu"))[""], `"v":1,`)
 	})
 }

@@ -140,7 +140,7 @@ func (d *diskCache) save(end bool) {
 	state := d.flush(end)
 	switch {
 	case end:
-		d.mergeAtClose()
+		d.syncAtClose()
 		return
 	case state == upToDate:
 		d.tidy()

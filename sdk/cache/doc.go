@@ -31,7 +31,7 @@
 // stalls while the store advances.
 //
 // A Muster member confirms every five seconds that the watch is current, so an idle cache sends no
-// reads. With etcd, proxies and earlier releases, the cache reads the store's revision instead.
+// reads. With etcd and proxies, the cache reads the store's revision instead.
 //
 // # Starting without the store
 //
@@ -41,9 +41,9 @@
 // an agent reports the age of its data; otherwise Staleness counts from Open.
 //
 // With [Config.File], the cache is also saved to disk. Changes are appended to a journal every few
-// seconds and merged into the file on Close, or when the journal is large or old. A program that
-// starts while the store is unreachable uses the saved data, and Staleness reports its age. The
-// first listing replaces that data, regardless of its revision.
+// seconds and merged into the file when the journal is large or old. A program that starts while
+// the store is unreachable uses the saved data, and Staleness reports its age. The first listing
+// replaces that data, regardless of its revision.
 //
 // If the store still has the file's history ID, that listing downloads only the keys that differ,
 // even if the store was compacted in the meantime. So does the listing after a compacted watch.

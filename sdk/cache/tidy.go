@@ -1,20 +1,15 @@
 package cache
 
 import (
-	"context"
 	"time"
 
 	"github.com/musterhq/muster/internal/client/cachefile"
 	"github.com/musterhq/muster/sdk"
 )
 
-const (
-	// mergesPerMaxAge is how often the journal is merged within Config.MaxAge, at least. Earlier
-	// releases read only the base, so it must not expire.
-	mergesPerMaxAge = 2
-	// maxCloseMerge is how long Close tries to merge the journal.
-	maxCloseMerge = 5 * time.Second
-)
+// mergesPerMaxAge is how often the journal is merged within Config.MaxAge, at least. The base is
+// all that remains if the journal is damaged or makes room on a full disk, so it must not expire.
+const mergesPerMaxAge = 2
 
 // diskSize approximates the space that a key takes in a base file.
 func diskSize(kv sdk.KV) int64 { return int64(len(kv.Key) + len(kv.Value) + 32) }
@@ -39,24 +34,17 @@ func (d *diskCache) tidy() {
 
 func (d *diskCache) mergeDue() bool {
 	size, at := d.copy.Base()
-	return d.copy.Outgrown() || d.tight && d.copy.Size()-size > size/4 ||
+	return d.copy.Outgrown() || (d.tight && d.copy.Size()-size > size/4) ||
 		d.copy.Head().Time.Sub(at) >= d.maxAge/mergesPerMaxAge
 }
 
-// mergeAtClose leaves all keys in the base file, which is all that earlier releases read.
-//
-//nolint:contextcheck // the feed's context has ended
-func (d *diskCache) mergeAtClose() {
-	if d.copy == nil || d.copy.Merged() {
+// syncAtClose makes the journal durable.
+func (d *diskCache) syncAtClose() {
+	if d.copy == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), maxCloseMerge)
-	defer cancel()
-	if err := d.copy.MergeContext(ctx); err != nil {
-		d.Log.Warn("cannot merge the journal into the cache file", "file", d.Path, "error", err)
-		if err := d.copy.Sync(); err != nil {
-			d.report(err)
-		}
+	if err := d.copy.Sync(); err != nil {
+		d.report(err)
 	}
 }
 

@@ -88,7 +88,7 @@ func TestDamagedJournalLeavesTheBase(t *testing.T) {
 	})
 }
 
-func TestJournalIsMergedAtCloseAndByAge(t *testing.T) {
+func TestJournalIsMergedByAgeAndCompleteAtClose(t *testing.T) {
 	withRig(t, 0, func(r *rig) {
 		c := open(r.T, cache.Config{Client: r.writer, Prefix: "k/", File: r.file, MaxAge: 4 * time.Minute})
 		pass(5 * time.Minute)
@@ -104,7 +104,7 @@ func TestJournalIsMergedAtCloseAndByAge(t *testing.T) {
 		put(r.T, r.writer, keyName(9), "last")
 		r.wantCurrent(c)
 		c.Close()
-		r.wantMerged()
+		r.wantSaved()
 	})
 }
 

@@ -151,8 +151,8 @@ func (c *registryCache) status() partStatus {
 	}
 	switch {
 	case services.Following().Fallback && errors.Is(services.Err(), sdk.ErrPermissionDenied):
-		s.addProblem(false, "the members are too old for --follow=used, and the agent's user may not read the whole registry: "+
-			"upgrade the members, or grant it read permission for %s", discovery.Prefix)
+		s.addProblem(false, "the server does not support --follow=used, probably because it is etcd, "+
+			"and the agent's user may not read the whole registry: grant it read permission for %s", discovery.Prefix)
 	case snapshot == nil:
 		s.addProblemFrom(causeConnection, false, "the registry has not been read: check --endpoints and --user%s", cause)
 	case age > c.maxStale:

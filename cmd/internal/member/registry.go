@@ -34,7 +34,6 @@ import (
 // mountRegistry sets up the registry's HTTP API and its Follow stream. It returns the catalog so
 // that the DNS server can use it too.
 func mountRegistry(cfg *server.Config, zone string, probe catalog.ProbeScope) *lazyCatalog {
-	cfg.SoughtKey = discovery.Prefix
 	index := &lazyCatalog{since: time.Now(), synced: make(chan struct{}), changed: make(chan struct{}, 1)}
 	log, metrics := cfg.Logger, cfg.Registry
 	followers := hub.New()
@@ -57,7 +56,8 @@ func mountRegistry(cfg *server.Config, zone string, probe catalog.ProbeScope) *l
 		defer metrics.Unregister(followers)
 		api := httpapi.New(httpapi.Config{
 			Source: index, Client: client, Naming: discovery.Naming{Zone: zone}, Logger: log,
-			Permit: readAuthorizer(local), Stand: local.Stand, Await: index.await, Owed: undelivered(local, followers), Deaf: legacyReaders(local), MaxStale: cache.DefaultMaxAge,
+			Permit: readAuthorizer(local), Stand: local.Stand, Await: index.await,
+			Owed: undelivered(local, followers), MaxStale: cache.DefaultMaxAge,
 		})
 		if err := errors.Join(api.Include(recipeapi.OpenAPI()), api.Include(v3json.OpenAPI())); err != nil {
 			return err
@@ -119,19 +119,6 @@ func suspectConfig(keep time.Duration) node.SuspectConfig {
 		},
 		// A backup lists the hosts that have left since it was made.
 		Departed: sweep.MustExpire,
-	}
-}
-
-// legacyReaders returns a function that lists the connected clients that run release 0.1.0. In that
-// release, the DNS server and the SDK catalog ignore operator overrides. These clients are
-// recognized by a key that they read every 5 s and that later releases never read.
-func legacyReaders(local server.InProcess) func() []string {
-	const window = 12 * time.Second
-	return func() (clients []string) {
-		for _, addr := range local.Seekers(time.Now().Add(-window)) {
-			clients = append(clients, addr+" (a client of release 0.1.0, which ignores operator overrides: upgrade it)")
-		}
-		return clients
 	}
 }
 

@@ -17,7 +17,6 @@ import (
 	"google.golang.org/grpc/tap"
 
 	"github.com/musterhq/muster/core/access"
-	"github.com/musterhq/muster/internal/base/logbudget"
 )
 
 func TestTapRejectsWritesWhenOverloaded(t *testing.T) {
@@ -120,19 +119,5 @@ func TestTapRejectionThrottlesConnection(t *testing.T) {
 	s.Stop()
 	if err := <-served; err != nil {
 		t.Error(err)
-	}
-}
-
-func TestSlowRequestsAreLoggedUpToABudget(t *testing.T) {
-	var b logbudget.Budget
-	now := time.Unix(1000, 0)
-	n := 0
-	for i := range 1000 {
-		if b.Spend(now.Add(time.Duration(i) * time.Millisecond)) {
-			n++
-		}
-	}
-	if n != logbudget.PerSecond || !b.Spend(now.Add(time.Second)) {
-		t.Errorf("%d lines in a second, want %d, and more in the next", n, logbudget.PerSecond)
 	}
 }

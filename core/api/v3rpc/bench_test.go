@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/base/logbudget"
 )
 
 // These benchmarks compare the services with an echo service that does no work, on the same
@@ -115,6 +116,7 @@ func BenchmarkHandlers(b *testing.B) {
 		b.Fatal(err)
 	}
 	g := &guard{node: n, authorizer: access.New(nil), metrics: m, methods: map[string]*method{}}
+	g.logged = logbudget.New()
 	for _, row := range access.Methods() {
 		r := m.resolve(row)
 		g.methods[r.full] = r

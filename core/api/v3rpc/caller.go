@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -30,7 +29,7 @@ import (
 func (g *guard) authorize(ctx context.Context, m *method) (context.Context, error) {
 	ctx, err := g.authorizeWith(ctx, m.Access, usesLastKnown(m.full))
 	isPrivileged := m.Access == access.Admin || m.Access == access.Backup || m.Access == access.Audit
-	if err != nil && isPrivileged && g.logged.Spend(time.Now()) {
+	if err != nil && isPrivileged && g.logged.Allow() {
 		message := "refused a call that requires the root role"
 		if m.Access == access.Backup {
 			message += " or the role " + auth.BackupRole

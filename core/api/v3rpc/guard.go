@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -19,7 +20,6 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/history"
 	"github.com/musterhq/muster/core/reqstats"
-	"github.com/musterhq/muster/internal/base/logbudget"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
@@ -39,7 +39,7 @@ type guard struct {
 	warnAfter  time.Duration
 	streams    streamSet
 	admission  *admission
-	logged     logbudget.Budget
+	logged     *rate.Limiter
 	traces     *traces // nil if tracing is disabled
 	meter      reqstats.Meter
 	watches    sync.Map // maps each open client *watch.Stream to its context
@@ -177,7 +177,7 @@ func (g *guard) finish(ctx context.Context, m *method, start time.Time, err erro
 	m.done(err, took)
 	if took > g.warnAfter && g.warnAfter > 0 {
 		g.metrics.slow.Inc()
-		if g.logged.Spend(start.Add(took)) {
+		if g.logged.Allow() {
 			g.logSlow(ctx, m, start, took, err)
 		}
 	}

@@ -21,8 +21,7 @@ type kvServer struct {
 	puts   sync.Pool // *putRequest
 	ranges sync.Pool // *rangeRequest
 
-	limits  *limits
-	probers *keyProbers
+	limits *limits
 
 	gatherer gatherer
 }
@@ -174,7 +173,6 @@ func (k *kvServer) executeRange(ctx context.Context, r *rangeRequest) (*encoded,
 		if rec, ok := state.KV.Get(r.key); ok {
 			return k.recordsReply(&a, state.KV, []mvcc.Record{rec}, false, 1, r.keysOnly) //nolint:contextcheck // the reservation holds ctx
 		}
-		k.probers.note(ctx, r.key)
 		return k.recordsReply(&a, state.KV, nil, false, 0, false) //nolint:contextcheck // the reservation holds ctx
 	}
 	examined, digest := r.options(), wantsDigest(ctx, r)

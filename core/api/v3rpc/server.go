@@ -30,6 +30,7 @@ import (
 	"github.com/musterhq/muster/core/history"
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/wal"
+	"github.com/musterhq/muster/internal/base/logbudget"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
 	"github.com/musterhq/muster/internal/limit/fairshare"
@@ -46,9 +47,6 @@ type Config struct {
 	// Services holds functions that register additional gRPC services. The methods of those
 	// services must be listed in the access table.
 	Services []func(grpc.ServiceRegistrar)
-	// ProbeKey names a key that is never stored, but that certain clients poll. The server records
-	// which clients read it; see Server.KeyProbers.
-	ProbeKey string
 	// Journal is the node's journal, to which the server adds client addresses. It may be nil.
 	Journal *journal.Journal
 	// History, if not nil, records refusals, logins and downloads of all data.
@@ -161,10 +159,9 @@ type Server struct {
 	logins *authServer
 	intake int64 // how many requests are read concurrently from one connection
 
-	probers keyProbers
-	pulses  pulses
-	stop    context.CancelFunc
-	wg      sync.WaitGroup
+	pulses pulses
+	stop   context.CancelFunc
+	wg     sync.WaitGroup
 }
 
 // NewServer returns a server with all services registered. Call Serve to accept connections.
@@ -180,6 +177,7 @@ func NewServer(cfg Config) (*Server, error) {
 		node: cfg.Node, authorizer: cfg.Authorizer, carrier: newCarrier(),
 		metrics: m, log: cfg.Logger, warnAfter: cfg.WarnAfter, methods: map[string]*method{},
 		traces: newTraces(cfg.Traces), stuck: cfg.Stuck, history: cfg.History,
+		logged: logbudget.New(),
 	}
 	for _, row := range access.Methods() {
 		r := m.resolve(row)
@@ -190,7 +188,7 @@ func NewServer(cfg Config) (*Server, error) {
 	l := newLimits(cfg, g)
 	s := &Server{grpc: grpc.NewServer(options(cfg, g, l)...), health: health.NewServer(), guard: g, limits: l}
 	s.intake = max(4, intakeBytes/int64(cfg.MaxMessageBytes))
-	s.probers.key, s.pulses.node = cfg.ProbeKey, cfg.Node
+	s.pulses.node = cfg.Node
 	if err := s.register(cfg, g); err != nil {
 		s.grpc.Stop()
 		return nil, err
@@ -275,7 +273,7 @@ func (s *Server) register(cfg Config, g *guard) error {
 	}
 	limited := limitedRegistrar{s.grpc, s.limits}
 	into := intakeRegistrar{limited}
-	if err := (&kvServer{member: base, limits: s.limits, probers: &s.probers}).register(g, limited); err != nil {
+	if err := (&kvServer{member: base, limits: s.limits}).register(g, limited); err != nil {
 		return err
 	}
 	(&leaseServer{

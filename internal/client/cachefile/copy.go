@@ -1,8 +1,6 @@
 package cachefile
 
 import (
-	"cmp"
-	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -96,9 +94,6 @@ func (c *Copy) Head() Head { return c.head }
 // Size returns the size of the base and the journal together.
 func (c *Copy) Size() int64 { return c.baseSize + c.journal.Size() }
 
-// Merged reports whether the journal is empty.
-func (c *Copy) Merged() bool { return c.journal.Size() == 0 }
-
 // Outgrown reports whether it is time to call [Copy.Merge].
 func (c *Copy) Outgrown() bool { return c.journal.Outgrown(c.baseSize) || c.runs >= maxRuns }
 
@@ -143,14 +138,9 @@ func (c *Copy) Append(rev int64, at time.Time, changes []sdk.Event) error {
 func (c *Copy) Sync() error { return c.journal.Sync() }
 
 // Merge folds the journal into the base. If it fails, the files still hold the same keys.
-//
-//nolint:contextcheck // a merge in the background always finishes
-func (c *Copy) Merge() error { return c.MergeContext(context.Background()) }
-
-// MergeContext is like Merge, but gives up if ctx ends before all keys have been written.
-func (c *Copy) MergeContext(ctx context.Context) error {
+func (c *Copy) Merge() error {
 	merged, err := Create(c.path, c.head.Prefix, func(add func(sdk.KV) error) (Head, error) {
-		return c.head, c.Scan(nil, func(kv sdk.KV) error { return cmp.Or(ctx.Err(), add(kv)) })
+		return c.head, c.Scan(nil, add)
 	})
 	if err == nil {
 		*c = *merged

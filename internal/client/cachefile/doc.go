@@ -11,8 +11,7 @@
 // are stored verbatim, so new fields in them need no new file version. A base that differs in any
 // way from what was written is rejected entirely.
 //
-// Earlier releases read only the base. Its head describes the base alone, so they see older data
-// together with its true age.
+// The head describes the base alone, so a base that has lost its journal still has its true age.
 //
 // # The journal
 //

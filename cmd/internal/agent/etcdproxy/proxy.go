@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
+	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health"
@@ -79,7 +80,7 @@ type Proxy struct {
 
 	forwarded, answered, refused prometheus.Counter
 
-	refusalLog logbudget.Budget
+	refusalLog *rate.Limiter
 
 	ctx  context.Context // canceled by Close
 	stop context.CancelFunc
@@ -95,7 +96,10 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 		cfg.Metrics = prometheus.NewRegistry()
 	}
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
-	p := &Proxy{cfg: cfg, cluster: cfg.Client.Relay(), shapes: map[string]access.Shape{}, ctx: ctx, stop: stop}
+	p := &Proxy{
+		cfg: cfg, cluster: cfg.Client.Relay(), shapes: map[string]access.Shape{}, ctx: ctx, stop: stop,
+		refusalLog: logbudget.New(),
+	}
 	p.watches.feeds, p.renewals.groups = map[topic][]*feed{}, map[groupKey]*renewalGroup{}
 	p.watches.budget, p.writing, p.receiving = cfg.Budget, fairshare.NewGate(maxConcurrentWrites), fairshare.NewGate(maxConcurrentReceives)
 	p.probing, p.creating, p.opening = fairshare.NewGate(maxConcurrentProbes), fairshare.NewGate(maxConcurrentCreates), fairshare.NewGate(maxOpeningUpstreams)

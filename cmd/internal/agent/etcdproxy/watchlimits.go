@@ -1,8 +1,6 @@
 package etcdproxy
 
 import (
-	"time"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -60,7 +58,7 @@ func (p *Proxy) refuseStream(c *call, method string) error {
 
 func (p *Proxy) noteRefusal(c *call, reason string) {
 	p.refused.Inc()
-	if p.refusalLog.Spend(time.Now()) {
+	if p.refusalLog.Allow() {
 		p.cfg.Logger.Warn("refused a watch or a waiting call", "user", p.userOf(p.callerOf(c.Context())), "error", reason)
 	}
 }

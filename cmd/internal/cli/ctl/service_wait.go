@@ -58,10 +58,7 @@ func (p waitFlag) await(ctx context.Context, v *invocation, client *sdk.Client, 
 	if !retry.Sleep(ctx, time.Duration(ttl)*time.Second) {
 		return ctx.Err()
 	}
-	// Check again, because the first check may have missed watchers that run release 0.1.0. A
-	// member recognizes such a client only after the client has been connected for a few seconds.
-	_, err = v.awaitDelivery(ctx, httpClient, members, query)
-	return err
+	return nil
 }
 
 // awaitDelivery waits until every member has notified all its watchers, and returns the longest DNS

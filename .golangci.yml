@@ -93,7 +93,7 @@ linters:
       - path: ^examples/|example_test\.go$
         linters: [forbidigo]
       # These tests use testing/synctest, where sleeping advances the fake clock.
-      - path: ^(core/api/v2http|core/transport|sdk|sdk/cache|cmd/internal/backup|cmd/internal/cli/archiveflags|internal/identity/binding|internal/registry/hub|cmd/internal/keysync|internal/protocol/pulse|discovery|discovery/catalog|discovery/probe|registrar)/[a-z_]*_test\.go$
+      - path: ^(core/api/v2http|core/transport|sdk|sdk/cache|cmd/internal/backup|cmd/internal/cli/archiveflags|internal/identity/binding|internal/registry|internal/registry/hub|cmd/internal/keysync|internal/protocol/pulse|discovery|discovery/catalog|discovery/probe|registrar)/[a-z_]*_test\.go$
         linters: [forbidigo]
       - path: ^cmd/internal/cli/ctl/snapshot_progress_test\.go$
         linters: [forbidigo]
@@ -103,9 +103,5 @@ linters:
       # The simulator passes a fixed context to its members and ends waits with its own clock.
       - path: ^core/simtest/
         linters: [contextcheck]
-      # These tests check that deprecated names still work.
-      - path: ^internal/test/compat/
-        linters: [staticcheck]
-        text: SA1019
 formatters:
   enable: [gofumpt]

@@ -29,9 +29,9 @@ var trees = []rule{
 	{"files", "", "file formats and durable writes know nothing of the product"},
 	{"limit", "", "limits on memory and work know nothing of what they limit"},
 	{"process", "", "flags, signals and child processes know nothing of the product"},
-	{"consuldef", "", "released structs have fields of these types, so the package keeps its path"},
+	{"registry/consuldef", "", "this stored format is part of the records of instances and of hosts"},
 	{"identity", "limit process", "who a client, machine or cluster is does not depend on what is stored"},
-	{"keyspace", "consuldef identity", "the keys under /muster/ and their rules know no client and no server"},
+	{"keyspace", "registry/consuldef identity", "the keys under /muster/ and their rules know no client and no server"},
 	{"protocol", "identity keyspace/. limit", "what clients and members send each other knows neither side"},
 	{"core", "identity keyspace/. limit protocol process/config", "the core knows no client library, no program and no record's format"},
 	{"sdk", "identity keyspace process protocol client/cachefile testutil/cluster", "the SDK must not link the server"},
@@ -42,13 +42,20 @@ var trees = []rule{
 	{"recipes", "sdk client identity keyspace limit protocol testutil/prereq", "recipes are clients of the core"},
 	{"diagnosis", libraries, "the rules of diagnosis read the state of the core and the registry"},
 	{"registry/hub registry/sweep", libraries + " diagnosis", "these run in a member"},
+	{"registry/.", "sdk client/paging keyspace registry/consuldef", "the registry's records need only the SDK"},
 	{
 		"registry", "sdk client/paging discovery identity keyspace",
 		"helpers for the registry's readers are built on its records and catalog",
 	},
-	{"discovery", "sdk recipes/lock client consuldef identity keyspace limit process protocol registry", "the registry is a client of the core"},
-	{"dnsserver", "sdk discovery consuldef registry", "the DNS server only reads the registry"},
-	{"registrar", "sdk discovery client consuldef identity keyspace limit process protocol registry", "the registrar is a client of the core"},
+	{
+		"discovery", "sdk recipes/lock client identity keyspace limit process protocol registry",
+		"the registry is a client of the core",
+	},
+	{"dnsserver", "sdk discovery registry", "the DNS server only reads the registry"},
+	{
+		"registrar", "sdk discovery client identity keyspace limit process protocol registry",
+		"the registrar is a client of the core",
+	},
 	{"examples", "sdk recipes discovery", "examples use only what users can"},
 	{"load", "dnsserver/mmsg", "load generators measure from outside"},
 	{"cmd/internal/fleet", libraries + " cmd load testutil", "the fleet benchmark is not shipped"},
@@ -59,11 +66,11 @@ var trees = []rule{
 	{". internal", "", "these packages only document the others"},
 }
 
-const libraries = "core sdk recipes discovery dnsserver registrar client consuldef identity keyspace limit process protocol registry"
+const libraries = "core sdk recipes discovery dnsserver registrar client identity keyspace limit process protocol registry"
 
 // support lists the directories whose importers are decided by trees alone.
-const support = everywhere + ` internal/client/... internal/consuldef internal/identity/... internal/keyspace/... internal/limit/...
-	internal/process/... internal/protocol/... internal/registry/... cmd/internal/support/...`
+const support = everywhere + ` internal/client/... internal/identity/... internal/keyspace/...
+	internal/limit/... internal/process/... internal/protocol/... internal/registry/... cmd/internal/support/...`
 
 // inMember lists the exceptions to support. They link the core, so no client library may import them.
 const inMember = "internal/registry/hub internal/registry/sweep"
@@ -123,7 +130,6 @@ var layers = []rule{
 	},
 	{"core/api/v2http", "core/machine core/access", "the v2 API acts through the v3 services"},
 	{"core/server", "core/...", "the server assembles the core and knows no extension"},
-	{"core/door core/gateway", "core/access core/api/v3json", "these only keep old import paths valid"},
 	{"core/simtest", `core/node/... core/replica core/machine core/watch core/spec core/wal core/checkpoint core/mvcc core/lease core/auth
 		core/membership core/transport core/overload`, "the simulator steps the code that the server runs"},
 

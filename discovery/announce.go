@@ -15,6 +15,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -29,13 +30,17 @@ const (
 	maxAnnounceBackoff = 5 * time.Second
 )
 
+// ErrConflict means that the instance's ID is registered by an agent, by hand or by a process that
+// started later.
+var ErrConflict = registry.ErrConflict
+
 // An Announcement keeps one instance registered. Its methods are safe for concurrent use.
 type Announcement struct {
 	client   *sdk.Client
 	opts     []sdk.SessionOption
-	store    Store
-	registry *Registry
-	ref      Ref
+	store    registry.Store
+	registry *registry.Registry
+	ref      registry.Ref
 	term     *term // nil unless the instance ends with a leadership
 
 	ctx    context.Context // canceled by Close
@@ -50,7 +55,7 @@ type Announcement struct {
 
 	mu struct {
 		sync.Mutex
-		reg Registration
+		reg registry.Registration
 		// changed is the current version number of reg, and written is the last version that was
 		// stored.
 		changed, written int
@@ -80,30 +85,30 @@ type Announcement struct {
 func Announce(ctx context.Context, c *sdk.Client, in Instance, opts ...sdk.SessionOption) (*Announcement, error) {
 	a := &Announcement{client: c, store: persistentStore{c}}
 	a.opts = append([]sdk.SessionOption{sdk.WithTTL(announceTTL)}, opts...)
-	if err := a.start(ctx, in); err != nil {
+	if err := a.start(ctx, in.record()); err != nil {
 		return nil, err
 	}
 	return a, nil
 }
 
 // start completes the instance, registers it for the first time and keeps it registered.
-func (a *Announcement) start(ctx context.Context, in Instance) error {
+func (a *Announcement) start(ctx context.Context, in registry.Instance) error {
 	host, _ := os.Hostname() // empty on failure
 	in.Owner, in.Epoch, in.StartUnixMS = announcer, uint64(time.Now().UnixMicro()), time.Now().UnixMilli()
 	if in.ID == "" && len(in.Endpoints) > 0 {
-		in.ID = hostLabel(host) + "-" + strconv.FormatUint(uint64(in.Endpoints[0].Port), 10)
+		in.ID = registry.HostLabel(host) + "-" + strconv.FormatUint(uint64(in.Endpoints[0].Port), 10)
 	}
 	if in.ID == "" && in.Worker {
-		in.ID = hostLabel(host)
+		in.ID = registry.HostLabel(host)
 	}
 	err := retryTransient(ctx, func(ctx context.Context) error { return fillAddrs(ctx, a.client, &in) })
 	if err != nil {
 		return fmt.Errorf("announce %s: endpoints: no address found: %w; set the address explicitly", in.Svc, err)
 	}
 	in.Normalize()
-	a.registry, a.ref, a.writeLock = NewRegistry(RegistryConfig{Store: a.store}), in.Ref(), make(chan struct{}, 1)
+	a.registry, a.ref, a.writeLock = registry.New(registry.Config{Store: a.store}), in.Ref(), make(chan struct{}, 1)
 	a.mu.reg.Instance = in
-	if err := in.Validate(Naming{}); err != nil {
+	if err := in.Validate(registry.Naming{}); err != nil {
 		return fmt.Errorf("announce %s: %w", a.ref, err) // fail before a lease is granted
 	}
 	a.ctx, a.cancel = context.WithCancel(context.WithoutCancel(ctx))
@@ -155,22 +160,22 @@ func isTransientAtStart(err error) bool {
 		return true
 	}
 	is := func(target error) bool { return errors.Is(err, target) }
-	return sdk.IsTransient(err) || is(ErrUntold) || is(syscall.ENETUNREACH) ||
-		is(sdk.ErrSessionLost) || is(ErrContention) || is(context.DeadlineExceeded)
+	return sdk.IsTransient(err) || is(registry.ErrUntold) || is(syscall.ENETUNREACH) ||
+		is(sdk.ErrSessionLost) || is(registry.ErrContention) || is(context.DeadlineExceeded)
 }
 
 // fillAddrs sets empty endpoint addresses to this machine's address.
-func fillAddrs(ctx context.Context, c *sdk.Client, in *Instance) error {
-	missing := func(e Endpoint) bool { return e.Addr == "" }
+func fillAddrs(ctx context.Context, c *sdk.Client, in *registry.Instance) error {
+	missing := func(e registry.Endpoint) bool { return e.Addr == "" }
 	if !slices.ContainsFunc(in.Endpoints, missing) {
 		return nil
 	}
-	reach := Reach{Endpoints: c.Endpoints(), Members: func() ([]string, error) {
+	reach := registry.Reach{Endpoints: c.Endpoints(), Members: func() ([]string, error) {
 		members, err := c.MemberList(ctx)
 		if err != nil {
 			return nil, err
 		}
-		return Whereabouts(members)
+		return registry.Whereabouts(members)
 	}}
 	ip, err := reach.Addr()
 	if err != nil {
@@ -186,15 +191,16 @@ func fillAddrs(ctx context.Context, c *sdk.Client, in *Instance) error {
 }
 
 // Ref returns the name of the instance.
-func (a *Announcement) Ref() Ref { return a.ref }
+func (a *Announcement) Ref() Ref { return Ref(a.ref) }
 
 // Report sets the health of the instance. The instance gets traffic while its status is passing or
 // warning. If a member does not respond, Report tries another. If the store is unreachable, Report
 // returns an error and the status is written later. If the store is too full to record a failing
-// status, the instance is deregistered until the store has free space.
+// status, the instance is deregistered until the store has free space. The reason is cut at 120 bytes.
 func (a *Announcement) Report(ctx context.Context, status Status, reason string) error {
-	return a.change(ctx, func(r *Registration) {
-		h := Health{Status: status, SinceUnixMS: time.Now().UnixMilli(), Reason: reason[:min(len(reason), MaxReason)]}
+	reason = reason[:min(len(reason), registry.MaxReason)]
+	return a.change(ctx, func(r *registry.Registration) {
+		h := registry.Health{Status: registry.Status(status), SinceUnixMS: time.Now().UnixMilli(), Reason: reason}
 		if old := r.Health; old != nil {
 			h.Transitions = old.Transitions + 1
 		}
@@ -205,10 +211,10 @@ func (a *Announcement) Report(ctx context.Context, status Status, reason string)
 // Drain takes the instance out of traffic permanently. DNS answers may be cached for a few seconds,
 // so keep serving for that long before calling Close. Failures are handled as by Report.
 func (a *Announcement) Drain(ctx context.Context) error {
-	return a.change(ctx, func(r *Registration) { r.Instance.State = StateDraining })
+	return a.change(ctx, func(r *registry.Registration) { r.Instance.State = registry.StateDraining })
 }
 
-func (a *Announcement) change(ctx context.Context, apply func(*Registration)) error {
+func (a *Announcement) change(ctx context.Context, apply func(*registry.Registration)) error {
 	a.mu.Lock()
 	apply(&a.mu.reg)
 	a.mu.changed++
@@ -221,7 +227,7 @@ func (a *Announcement) change(ctx context.Context, apply func(*Registration)) er
 			a.mu.redo()
 		}
 	}
-	if errors.Is(err, ErrRemoved) {
+	if errors.Is(err, registry.ErrRemoved) {
 		// The store is full and has removed the instance, so the instance gets no traffic.
 		// keepRegistered registers it again once there is space.
 		return nil
@@ -263,7 +269,7 @@ func (a *Announcement) closeSession(ctx context.Context) error {
 		// Deregister before revoking the lease, because readers cannot distinguish a revoked lease
 		// from an expired one. If deregistration fails, the revocation still removes the record.
 		once, cancel := context.WithTimeout(ctx, time.Second)
-		_ = NewRegistry(RegistryConfig{Store: a.client}).Deregister(once, a.session.Lease(), a.ref)
+		_ = registry.New(registry.Config{Store: a.client}).Deregister(once, a.session.Lease(), a.ref)
 		cancel()
 	}
 	return a.session.Close(ctx)

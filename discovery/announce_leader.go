@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/ctxutil"
 	"github.com/musterhq/muster/internal/client/hold"
-	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -55,7 +55,7 @@ func AnnounceLeader(ctx context.Context, l leadership, in Instance) (*Announceme
 
 	name := strings.TrimRight(l.Key()[:strings.LastIndexByte(l.Key(), '/')+1], "/")
 	t := &term{leader: l, session: s, withdrawn: make(chan struct{})}
-	t.election = "election:" + hashedLabel(strings.ToLower(name), name, MaxLabel) + "/"
+	t.election = "election:" + registry.HashedLabel(strings.ToLower(name), name, registry.MaxLabel) + "/"
 	t.source = t.election + strconv.FormatInt(l.Token().Revision, 10)
 	in.Source = t.source
 	a := &Announcement{client: s.Client(), store: guardedStore{persistentStore{s.Client()}, l}, term: t}
@@ -63,7 +63,7 @@ func AnnounceLeader(ctx context.Context, l leadership, in Instance) (*Announceme
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(l.Context(), cancel)() //nolint:contextcheck // either context ends the call
-	err := a.start(ctx, in)
+	err := a.start(ctx, in.record())
 	if err != nil && l.Context().Err() != nil {
 		err = fmt.Errorf("announce %s: %w", in.Svc, l.Verify(ctx))
 	}
@@ -75,7 +75,7 @@ func AnnounceLeader(ctx context.Context, l leadership, in Instance) (*Announceme
 
 // A guardedStore executes transactions only while a leadership lasts.
 type guardedStore struct {
-	Store
+	registry.Store
 	leader leadership
 }
 
@@ -91,7 +91,7 @@ func (g guardedStore) Txn(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error)
 // prepareLeaderWrite returns the record that the next write replaces. A write that expects this record
 // cannot create it again if it is delayed until after Close, which does not revoke the lease. The
 // caller must hold writeLock.
-func (a *Announcement) prepareLeaderWrite(ctx context.Context) (*Record, error) {
+func (a *Announcement) prepareLeaderWrite(ctx context.Context) (*registry.Record, error) {
 	if !a.registered {
 		if err := a.removePredecessors(ctx); err != nil {
 			return nil, err
@@ -103,23 +103,19 @@ func (a *Announcement) prepareLeaderWrite(ctx context.Context) (*Record, error) 
 
 // removePredecessors deletes the service's instances that earlier leaders have registered.
 func (a *Announcement) removePredecessors(ctx context.Context) error {
-	var stale []Record
-	prefix := instancesPrefix(keyspace.Instances, a.ref.NS, a.ref.Svc)
-	_, err := a.registry.scan(ctx, prefix, 0, func(ref Ref, kv sdk.KV) {
-		rec := newRecord(ref, &sdk.GetResult{KVs: []sdk.KV{kv}}, nil)
-		if source := rec.Instance.Source; source != a.term.source && strings.HasPrefix(source, a.term.election) {
-			stale = append(stale, rec)
-		}
-	})
+	records, err := a.registry.ListBare(ctx, a.ref.NS, a.ref.Svc)
 	if err != nil {
 		return err
 	}
 
-	for _, rec := range stale {
+	for _, rec := range records {
+		if source := rec.Instance.Source; source == a.term.source || !strings.HasPrefix(source, a.term.election) {
+			continue
+		}
 		err := deleteUnchanged(ctx, a.store, rec)
 		if errors.Is(err, sdk.ErrPermissionDenied) {
 			// A host may delete only its own instances, so wait for this one to go.
-			return fmt.Errorf("%w: the previous leader's instance %s is still registered", ErrContention, rec.Ref)
+			return fmt.Errorf("%w: the previous leader's instance %s is still registered", registry.ErrContention, rec.Ref)
 		}
 		if err != nil {
 			return err
@@ -130,7 +126,7 @@ func (a *Announcement) removePredecessors(ctx context.Context) error {
 
 // deleteUnchanged deletes a record and its health. It returns ErrContention if the record has been
 // rewritten.
-func deleteUnchanged(ctx context.Context, store Store, rec Record) error {
+func deleteUnchanged(ctx context.Context, store registry.Store, rec registry.Record) error {
 	key := rec.Ref.InstanceKey()
 	r, err := store.Txn(ctx, sdk.Txn{
 		If:   []sdk.Cmp{sdk.CmpMod(key, "=", rec.Rev)},
@@ -138,7 +134,7 @@ func deleteUnchanged(ctx context.Context, store Store, rec Record) error {
 		Else: []sdk.Op{sdk.OpGet(key, sdk.WithKeysOnly())},
 	})
 	if err == nil && !r.Succeeded && r.Results[0].Get.Count > 0 {
-		return fmt.Errorf("deregister %s: %w", rec.Ref, ErrContention)
+		return fmt.Errorf("deregister %s: %w", rec.Ref, registry.ErrContention)
 	}
 	return err
 }
@@ -158,7 +154,7 @@ func (a *Announcement) withdrawAtEnd() {
 
 	store := persistentStore{a.client}
 	err := retryTransient(t.session.Context(), func(ctx context.Context) error {
-		rec, _, err := NewRegistry(RegistryConfig{Store: store}).Get(ctx, a.ref)
+		rec, _, err := registry.New(registry.Config{Store: store}).Get(ctx, a.ref)
 		if err != nil || rec.Instance.Source != t.source {
 			return err
 		}

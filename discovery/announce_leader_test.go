@@ -17,6 +17,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
@@ -211,7 +212,7 @@ func TestDNSNeverListsTwoLeaders(t *testing.T) {
 
 func wantInstances(t *testing.T, c *sdk.Client, want ...string) {
 	t.Helper()
-	records, _, err := discovery.NewRegistry(discovery.RegistryConfig{Store: c}).List(t.Context(), "", "")
+	records, _, err := registry.New(registry.Config{Store: c}).List(t.Context(), "", "")
 	var got []string
 	for _, rec := range records {
 		got = append(got, rec.Ref.ID)

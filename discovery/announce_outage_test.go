@@ -15,6 +15,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/program"
@@ -52,7 +53,7 @@ func TestRegistrationGetsPastAFrozenMember(t *testing.T) {
 			cluster := mustertest.Start(t, 3)
 			frozen := findMember(t, cluster, leader)
 			healthy := (frozen + 1) % 3
-			reader := discovery.NewRegistry(discovery.RegistryConfig{
+			reader := registry.New(registry.Config{
 				Store: cluster.Open(sdk.Config{Endpoints: cluster.Endpoints()[healthy : healthy+1]}),
 			})
 			report := func(a *discovery.Announcement, ctx context.Context) error {
@@ -95,8 +96,8 @@ func TestRegistrationGetsPastAFrozenMember(t *testing.T) {
 						t.Errorf("%s: %v", tc.id, err)
 					}
 					t.Logf("%s took %v", tc.id, time.Since(began))
-					rec, there, err := reader.Get(t.Context(), a.Ref())
-					serving := there && discovery.Effective(&rec.Instance, rec.Health, nil, false).Serving()
+					rec, there, err := reader.Get(t.Context(), registry.Ref(a.Ref()))
+					serving := there && registry.Effective(&rec.Instance, rec.Health, nil, false).Serving()
 					if err != nil || serving || there == strings.HasSuffix(tc.id, "close") {
 						t.Errorf("%s: got %+v, %v; want the change to be stored", tc.id, rec, err)
 					}
@@ -154,7 +155,7 @@ func TestReportWithoutADeadlineFailsInAnOutage(t *testing.T) {
 
 		network.Set("m:1", m)
 		time.Sleep(5 * time.Second)
-		rec, _, err := discovery.NewRegistry(discovery.RegistryConfig{Store: c}).Get(t.Context(), a.Ref())
+		rec, _, err := registry.New(registry.Config{Store: c}).Get(t.Context(), registry.Ref(a.Ref()))
 		if rec.Health == nil || rec.Health.Reason != "slow disk" {
 			t.Errorf("got %+v, %v; want the status to be written later", rec, err)
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )
@@ -107,7 +108,8 @@ func TestAnnounceReturnsPermanentErrorsAtOnce(t *testing.T) {
 		expect(sdk.ErrInvalid, c, sdk.WithTTL(time.Millisecond))
 		expect(sdk.ErrLeaseNotFound, c, sdk.WithSessionLease(7))
 		expect(sdk.ErrNoSpace, openFaulty(t, m, time.Hour, map[string]fault{"LeaseGrant": failWith(rpctypes.ErrGRPCNoSpace)}))
-		if err := discovery.NewRegistry(discovery.RegistryConfig{Store: c}).Register(t.Context(), 0, discovery.Registration{Instance: webInstance("a")}); err != nil {
+		other := registry.Registration{Instance: registry.Instance{Svc: "web", ID: "a", Owner: "test", Worker: true}}
+		if err := registry.New(registry.Config{Store: c}).Register(t.Context(), 0, other); err != nil {
 			t.Fatal(err)
 		}
 		expect(discovery.ErrConflict, c)

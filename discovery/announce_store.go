@@ -13,7 +13,7 @@ import (
 // firstPatience is how long the first attempt of a request stays with a silent member.
 const firstPatience = 2 * time.Second
 
-// A persistentStore is the Store of an Announcement. The client itself never repeats a write that
+// A persistentStore is the store of an Announcement. The client itself never repeats a write that
 // may have been executed, so one frozen member would use up the caller's time. A registration's
 // writes are conditional on the stored record, which makes them safe to repeat.
 type persistentStore struct{ client *sdk.Client }

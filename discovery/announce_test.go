@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -16,13 +17,15 @@ func web(port uint32) discovery.Instance {
 }
 
 // awaitRecord waits until the record satisfies the predicate.
-func awaitRecord(t *testing.T, c *sdk.Client, what string, as func(rec discovery.Record, there bool) bool) discovery.Record {
+func awaitRecord(
+	t *testing.T, c *sdk.Client, what string, as func(rec registry.Record, there bool) bool,
+) registry.Record {
 	t.Helper()
-	r := discovery.NewRegistry(discovery.RegistryConfig{Store: c})
-	ref := discovery.Ref{NS: "default", Svc: "web", ID: "a"}
+	r := registry.New(registry.Config{Store: c})
+	ref := registry.Ref{NS: "default", Svc: "web", ID: "a"}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	for _, err := range c.Watch(ctx, discovery.Prefix, sdk.WithPrefix(), sdk.WithCreatedNotify()) {
+	for _, err := range c.Watch(ctx, registry.Prefix, sdk.WithPrefix(), sdk.WithCreatedNotify()) {
 		if err != nil {
 			t.Fatalf("%s: %v", what, err)
 		}
@@ -34,7 +37,7 @@ func awaitRecord(t *testing.T, c *sdk.Client, what string, as func(rec discovery
 			return rec
 		}
 	}
-	return discovery.Record{}
+	return registry.Record{}
 }
 
 func TestAnnounceRestoresLostRecord(t *testing.T) {
@@ -44,7 +47,7 @@ func TestAnnounceRestoresLostRecord(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	there := func(_ discovery.Record, there bool) bool { return there }
+	there := func(_ registry.Record, there bool) bool { return there }
 	first := awaitRecord(t, c, "registered", there)
 	if _, err := c.Delete(t.Context(), a.Ref().InstanceKey()); err != nil {
 		t.Fatal(err)
@@ -66,7 +69,7 @@ func TestAnnounceRestoresLostRecord(t *testing.T) {
 	}
 	<-time.After(3 * time.Second) // longer than the session's TTL
 	cluster.Restart(0)
-	awaitRecord(t, c, "store away for longer than the lease lives", func(rec discovery.Record, there bool) bool {
+	awaitRecord(t, c, "store away for longer than the lease lives", func(rec registry.Record, there bool) bool {
 		return there && rec.Lease != second.Lease && rec.Health != nil && rec.Health.Reason == "slow disk"
 	})
 
@@ -84,13 +87,13 @@ func TestAnnounceRestoresLostRecord(t *testing.T) {
 	if err := b.Drain(t.Context()); err != nil {
 		t.Error(err)
 	}
-	awaitRecord(t, c, "drained", func(rec discovery.Record, there bool) bool {
-		return there && rec.Instance.Endpoints[0].Port == 81 && rec.Instance.State == discovery.StateDraining
+	awaitRecord(t, c, "drained", func(rec registry.Record, there bool) bool {
+		return there && rec.Instance.Endpoints[0].Port == 81 && rec.Instance.State == registry.StateDraining
 	})
 	if err := b.Close(t.Context()); err != nil {
 		t.Error(err)
 	}
-	awaitRecord(t, c, "closed", func(_ discovery.Record, there bool) bool { return !there })
+	awaitRecord(t, c, "closed", func(_ registry.Record, there bool) bool { return !there })
 }
 
 func TestAnnounceFillsMissingAddressAndRejectsInvalidOne(t *testing.T) {
@@ -106,7 +109,7 @@ func TestAnnounceFillsMissingAddressAndRejectsInvalidOne(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	awaitRecord(t, c, "this machine's address is found", func(rec discovery.Record, there bool) bool {
+	awaitRecord(t, c, "this machine's address is found", func(rec registry.Record, there bool) bool {
 		return there && rec.Instance.Endpoints[0].Addr == "127.0.0.1" // all members are on loopback
 	})
 	if err := a.Close(t.Context()); err != nil {

@@ -7,8 +7,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestOnlyRandomSelectionsAreRedrawn(t *testing.T) {
@@ -39,7 +39,9 @@ func TestOnlyRandomSelectionsAreRedrawn(t *testing.T) {
 }
 
 func TestCachedAnswerRespectsEachClientsSizeLimit(t *testing.T) {
-	src := sourceOf(catalog.NewSnapshot(7, makeInstances("web", 80, false)...).WithPolicy(discovery.Service{NS: "default", Name: "web", MaxAnswers: 80}))
+	src := sourceOf(catalog.NewSnapshot(7, makeInstances("web", 80, false)...).WithPolicy(registry.Service{
+		NS: "default", Name: "web", MaxAnswers: 80,
+	}))
 	for qtype, built := range map[uint16]uint64{dns.TypeA: 2, dns.TypeSRV: 4} {
 		r := newTestResponder(t, src, false)
 		for _, opts := range [][]opt{{edns(700)}, nil, {edns(1232)}, {edns(700)}, {edns(1232)}, nil} {

@@ -7,9 +7,9 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 )
 
 func TestSmallestHintLowersOnlyTheDefaultTTL(t *testing.T) {
@@ -32,7 +32,7 @@ func TestSmallestHintLowersOnlyTheDefaultTTL(t *testing.T) {
 		{name: "slow.svc", qtype: dns.TypeA, want: 5},
 	} {
 		snap := catalog.NewSnapshot(7, all...).
-			WithPolicy(discovery.Service{NS: "default", Name: "web", DNSTTL: c.policy})
+			WithPolicy(registry.Service{NS: "default", Name: "web", DNSTTL: c.policy})
 		s := open(t, Config{Source: sourceOf(snap), TTL: c.server, Loops: 1})
 		m := exchange(t, dial(t, "udp", s), packed(t, c.name+zone, c.qtype))
 		got := slices.Concat(m.Answer, m.Ns, m.Extra)
@@ -44,8 +44,8 @@ func TestSmallestHintLowersOnlyTheDefaultTTL(t *testing.T) {
 
 func TestSRVTargetResolvesWhileItsInstanceDrainsItself(t *testing.T) {
 	all := makeInstances("web", 3, true)
-	all[0].State, all[1].State = discovery.StateDraining, discovery.StateStarting
-	all[2].State, all[2].Consul = discovery.StateDraining, consuldef.Service{Maintenance: "new disk"}.Encode()
+	all[0].State, all[1].State = registry.StateDraining, registry.StateStarting
+	all[2].State, all[2].Consul = registry.StateDraining, consuldef.Service{Maintenance: "new disk"}.Encode()
 	r := newTestResponder(t, sourceOf(catalog.NewSnapshot(7, all...)), false)
 	for _, qtype := range []uint16{dns.TypeA, dns.TypeAAAA} {
 		for name, want := range map[string]int{

@@ -7,9 +7,9 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // fixed is a Source that never changes. A real program would use a *catalog.Catalog.
@@ -19,9 +19,9 @@ func (f fixed) Snapshot() *catalog.Snapshot { return f.snap }
 func (f fixed) Staleness() time.Duration    { return 0 }
 
 func ExampleOpen() {
-	snap := catalog.NewSnapshot(7, discovery.Instance{
+	snap := catalog.NewSnapshot(7, registry.Instance{
 		ID: "h1", NS: "default", Svc: "web",
-		Endpoints: []discovery.Endpoint{{Name: "http", Addr: "10.0.0.7", Port: 8080}},
+		Endpoints: []registry.Endpoint{{Name: "http", Addr: "10.0.0.7", Port: 8080}},
 	})
 	s, err := dnsserver.Open(context.Background(), dnsserver.Config{Listen: "127.0.0.1:0", Source: fixed{snap}})
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/miekg/dns"
 	"go.uber.org/goleak"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -35,16 +35,16 @@ func sourceOf(snap *catalog.Snapshot) *fakeSource {
 
 // makeInstances returns n instances, i0001 and so on, with one http endpoint each. If the argument
 // both is true, each instance has an IPv4 and an IPv6 address.
-func makeInstances(svc string, n int, both bool) []discovery.Instance {
-	var out []discovery.Instance
+func makeInstances(svc string, n int, both bool) []registry.Instance {
+	var out []registry.Instance
 	for i := range n {
 		v4 := netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)})
-		in := discovery.Instance{
+		in := registry.Instance{
 			ID: fmt.Sprintf("i%04d", i), NS: "default", Svc: svc,
-			Endpoints: []discovery.Endpoint{{Name: "http", Proto: "tcp", Addr: v4.String(), Port: 8080}},
+			Endpoints: []registry.Endpoint{{Name: "http", Proto: "tcp", Addr: v4.String(), Port: 8080}},
 		}
 		if both {
-			in.Endpoints = append(in.Endpoints, discovery.Endpoint{
+			in.Endpoints = append(in.Endpoints, registry.Endpoint{
 				Name: "grpc", Proto: "tcp", Addr: fmt.Sprintf("2001:db8::%x", i+1), Port: 9090,
 			})
 		}

@@ -11,9 +11,9 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver/forward"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
@@ -71,7 +71,9 @@ func exchange(t testing.TB, c *dns.Conn, msg []byte) *dns.Msg {
 
 func TestExternalNamesAreForwarded(t *testing.T) {
 	prereq.Loopback(t, "127.0.0.2")
-	snap := catalog.NewSnapshot(7, makeInstances("web", 3, false)...).WithPolicy(discovery.Service{NS: "default", Name: "mail", ExternalName: "www.example"})
+	snap := catalog.NewSnapshot(7, makeInstances("web", 3, false)...).WithPolicy(registry.Service{
+		NS: "default", Name: "mail", ExternalName: "www.example",
+	})
 	s := open(t, Config{Source: sourceOf(snap), Listen: ":0", Forward: []netip.AddrPort{resolver(t)}})
 	for _, network := range []string{"udp", "tcp"} {
 		t.Run(network, func(t *testing.T) {

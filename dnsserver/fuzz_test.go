@@ -13,9 +13,9 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver/answer"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // expected is the reply that the reference implementation gives. That implementation uses only
@@ -231,20 +231,29 @@ func subset(got, all []string) bool {
 // world returns a snapshot with every kind of data.
 func world() *catalog.Snapshot {
 	in := append(makeInstances("web", 5, true), makeInstances("big", 200, true)...)
-	in = append(in, []discovery.Instance{
+	in = append(in, []registry.Instance{
 		{
 			ID: "h1", NS: "prod", Svc: "db", Node: "n1", Tags: []string{"v2"}, Meta: map[string]string{"a": "b", "long": strings.Repeat(`x\"`, 200)},
-			Endpoints: []discovery.Endpoint{{Name: "pg", Addr: "10.0.0.9", Port: 5432}}, Weight: 7,
+			Endpoints: []registry.Endpoint{{Name: "pg", Addr: "10.0.0.9", Port: 5432}}, Weight: 7,
 		},
-		{ID: "e1", NS: "default", Svc: "ext", Endpoints: []discovery.Endpoint{{Name: "x", Addr: "Db.Example.com", Port: 1}}},
-		{ID: "e1", NS: "default", Svc: "alias", Endpoints: []discovery.Endpoint{{Name: "x", Addr: "big.svc.muster.internal", Port: 1}}},
-		{ID: "e1", NS: "default", Svc: "loop", Endpoints: []discovery.Endpoint{{Name: "x", Addr: "loop.svc.muster.internal", Port: 1}}},
+		{
+			ID: "e1", NS: "default", Svc: "ext",
+			Endpoints: []registry.Endpoint{{Name: "x", Addr: "Db.Example.com", Port: 1}},
+		},
+		{
+			ID: "e1", NS: "default", Svc: "alias",
+			Endpoints: []registry.Endpoint{{Name: "x", Addr: "big.svc.muster.internal", Port: 1}},
+		},
+		{
+			ID: "e1", NS: "default", Svc: "loop",
+			Endpoints: []registry.Endpoint{{Name: "x", Addr: "loop.svc.muster.internal", Port: 1}},
+		},
 	}...)
 	return catalog.NewSnapshot(77, in...).
-		WithPolicy(discovery.Service{NS: "default", Name: "big", MaxAnswers: 150}).
-		WithPolicy(discovery.Service{NS: "prod", Name: "db", Aliases: []string{"db", "db.alias"}}).
-		WithPolicy(discovery.Service{NS: "default", Name: "out", ExternalName: "www.example.com"}).
-		WithPolicy(discovery.Service{NS: "default", Name: "strict", EmptyAnswer: discovery.EmptyAnswerNXDomain})
+		WithPolicy(registry.Service{NS: "default", Name: "big", MaxAnswers: 150}).
+		WithPolicy(registry.Service{NS: "prod", Name: "db", Aliases: []string{"db", "db.alias"}}).
+		WithPolicy(registry.Service{NS: "default", Name: "out", ExternalName: "www.example.com"}).
+		WithPolicy(registry.Service{NS: "default", Name: "strict", EmptyAnswer: registry.EmptyAnswerNXDomain})
 }
 
 var fuzzNames = []string{
@@ -324,7 +333,7 @@ func TestRepliesAgreeWithTheReference(t *testing.T) {
 			case 0:
 				src.stale.Store(int64([]time.Duration{0, time.Minute, 25 * time.Hour}[rnd.IntN(3)]))
 			case 1:
-				src.snap.Store(src.Snapshot().WithPolicy(discovery.Service{
+				src.snap.Store(src.Snapshot().WithPolicy(registry.Service{
 					NS: "default", Name: []string{"web", "big", "nope"}[rnd.IntN(3)],
 					DNSTTL: rnd.Uint32N(9), MaxAnswers: rnd.Uint32N(300),
 				}))
@@ -382,7 +391,7 @@ func FuzzServe(f *testing.F) {
 // FuzzAnyRegistration serves arbitrary registry values. Replies must be well-formed and within
 // their size limit, and valid registrations must be served in full.
 func FuzzAnyRegistration(f *testing.F) {
-	ref := discovery.Ref{NS: "default", Svc: "web", ID: "x"}
+	ref := registry.Ref{NS: "default", Svc: "web", ID: "x"}
 	for _, in := range []string{
 		`{"endpoints":[{"name":"http","proto":"tcp","addr":"10.0.0.7","port":8080},{"name":"grpc","addr":"2001:db8::1","port":9}],"meta":{"a":"b"},"weight":7}`,
 		`{"endpoints":[{"name":"http","addr":"Db.Example.com","port":5432}]}`,
@@ -398,11 +407,11 @@ func FuzzAnyRegistration(f *testing.F) {
 		f.Add([]byte(in), []byte(``), "web.default.svc.muster.internal.", dns.TypeANY, uint16(700))
 	}
 	f.Fuzz(func(t *testing.T, record, policy []byte, name string, qtype, size uint16) {
-		in, err := discovery.DecodeInstance(ref, record)
+		in, err := registry.DecodeInstance(ref, record)
 		if err != nil {
 			return
 		}
-		p, perr := discovery.DecodeService(ref.NS, ref.Svc, policy)
+		p, perr := registry.DecodeService(ref.NS, ref.Svc, policy)
 		snap := catalog.NewSnapshot(7, in)
 		if perr == nil {
 			snap = snap.WithPolicy(p)
@@ -418,7 +427,7 @@ func FuzzAnyRegistration(f *testing.F) {
 		}
 		n := in
 		n.Normalize()
-		valid := n.Validate(discovery.Naming{}) == nil && (perr != nil || p.Validate() == nil)
+		valid := n.Validate(registry.Naming{}) == nil && (perr != nil || p.Validate() == nil)
 		src := sourceOf(snap)
 		for _, tcp := range []bool{false, true} {
 			r := newTestResponder(t, src, tcp)

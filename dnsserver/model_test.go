@@ -9,8 +9,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 	"github.com/musterhq/muster/internal/testutil/registrytest"
 )
@@ -33,9 +33,9 @@ type listener struct{ addr, host, tag string }
 
 // dnsModel models the registered instances and the services' aliases.
 type dnsModel struct {
-	instances map[discovery.Ref]listener
-	sick      map[discovery.Ref]bool
-	aliases   map[discovery.Ref]string
+	instances map[registry.Ref]listener
+	sick      map[registry.Ref]bool
+	aliases   map[registry.Ref]string
 }
 
 func (m *dnsModel) names() names {
@@ -43,12 +43,12 @@ func (m *dnsModel) names() names {
 	for _, always := range []string{"svc", "service", "node"} {
 		n.add(always)
 	}
-	services := map[discovery.Ref][]string{}
+	services := map[registry.Ref][]string{}
 	for ref := range m.aliases {
 		services[ref] = nil
 	}
 	for ref, at := range m.instances {
-		service := discovery.Ref{NS: ref.NS, Svc: ref.Svc}
+		service := registry.Ref{NS: ref.NS, Svc: ref.Svc}
 		n.add(at.host+".node", at.addr) // a node's name resolves even if the instance is unhealthy
 		well := []string{at.addr}
 		if m.sick[ref] {
@@ -59,13 +59,13 @@ func (m *dnsModel) names() names {
 		if at.tag != "" {
 			n.add(at.tag+".tag."+ref.Svc+"."+ref.NS+".svc", well...)
 		}
-		if at.tag != "" && ref.NS == discovery.DefaultNamespace {
+		if at.tag != "" && ref.NS == registry.DefaultNamespace {
 			n.add(at.tag+".tag."+ref.Svc+".svc", well...)
 		}
 	}
 	for s, addrs := range services {
 		n.add(s.Svc+"."+s.NS+".svc", addrs...)
-		if s.NS == discovery.DefaultNamespace {
+		if s.NS == registry.DefaultNamespace {
 			n.add(s.Svc+".svc", addrs...)
 		}
 		if alias := m.aliases[s]; alias != "" {
@@ -103,17 +103,23 @@ func playNames(store *registrytest.Store) modeltest.Play {
 	return func(t *testing.T, h *modeltest.History) error {
 		cat := store.Begin(t, nil)
 		r := newTestResponder(t, cat, false)
-		m := &dnsModel{instances: map[discovery.Ref]listener{}, sick: map[discovery.Ref]bool{}, aliases: map[discovery.Ref]string{}}
+		m := &dnsModel{
+			instances: map[registry.Ref]listener{}, sick: map[registry.Ref]bool{}, aliases: map[registry.Ref]string{},
+		}
 		for s, more := h.Next(); more; s, more = h.Next() {
-			ref := discovery.Ref{NS: []string{"default", "shop"}[s[1]&1], Svc: []string{"web", "api"}[s[1]>>1&1], ID: string('a' + rune(s[1]>>2&1))}
-			service := discovery.Ref{NS: ref.NS, Svc: ref.Svc}
+			ref := registry.Ref{
+				NS:  []string{"default", "shop"}[s[1]&1],
+				Svc: []string{"web", "api"}[s[1]>>1&1], ID: string('a' + rune(s[1]>>2&1)),
+			}
+			service := registry.Ref{NS: ref.NS, Svc: ref.Svc}
 			switch s[0] % 14 {
 			case 0, 1:
 				l := listener{addr: fmt.Sprint("10.0.0.", s[2]>>1&7), host: fmt.Sprint("h", s[2]&1), tag: []string{"", "blue", "green", ""}[s[3]&3]}
 				h.Logf("register %v: %v", ref, l)
 				m.instances[ref] = l
-				key, value := registrytest.Registered(discovery.Instance{
-					ID: ref.ID, NS: ref.NS, Svc: ref.Svc, Node: l.host, Tags: strings.Fields(l.tag), Endpoints: []discovery.Endpoint{{Addr: l.addr, Port: 80}},
+				key, value := registrytest.Registered(registry.Instance{
+					ID: ref.ID, NS: ref.NS, Svc: ref.Svc, Node: l.host, Tags: strings.Fields(l.tag),
+					Endpoints: []registry.Endpoint{{Addr: l.addr, Port: 80}},
 				})
 				store.Write(map[string][]byte{key: value})
 			case 2, 3:
@@ -128,7 +134,7 @@ func playNames(store *registrytest.Store) modeltest.Play {
 				h.Logf("%v is sick: %v", ref, !m.sick[ref])
 				var value []byte
 				if m.sick[ref] = !m.sick[ref]; m.sick[ref] {
-					value = (&discovery.Health{Status: discovery.StatusCritical}).Encode()
+					value = (&registry.Health{Status: registry.StatusCritical}).Encode()
 				}
 				store.Write(map[string][]byte{ref.HealthKey(): value})
 			case 5:
@@ -143,9 +149,9 @@ func playNames(store *registrytest.Store) modeltest.Play {
 				delete(m.aliases, service)
 				if alias != "" {
 					m.aliases[service] = alias
-					value = (&discovery.Service{NS: ref.NS, Name: ref.Svc, Aliases: []string{alias}}).Encode()
+					value = (&registry.Service{NS: ref.NS, Name: ref.Svc, Aliases: []string{alias}}).Encode()
 				}
-				store.Write(map[string][]byte{discovery.ServiceKey(ref.NS, ref.Svc): value})
+				store.Write(map[string][]byte{registry.ServiceKey(ref.NS, ref.Svc): value})
 			case 6, 7:
 				addr := byte(s[1] & 7)
 				h.Logf("ask who is at 10.0.0.%d", addr)

@@ -14,9 +14,9 @@ import (
 	"github.com/miekg/dns"
 	"go.etcd.io/etcd/api/v3/authpb"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver/records"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/partialtest"
@@ -275,7 +275,7 @@ func TestUnreadableNamespaceIsNotDenied(t *testing.T) {
 		c.Write("inst web.shop/a 10.0.0.1:80", "inst pay.bank/a 10.0.0.2:80 node=h1")
 		root := c.Member.EnableAuth(t, "shop")
 		for _, prefix := range []string{"svc/shop/", "inst/shop/", "health/shop/", "ovr/shop/", "node/", "ovr-node/", "suspect/"} {
-			membertest.Grant(t, root, "shop", authpb.READ, discovery.Prefix+prefix)
+			membertest.Grant(t, root, "shop", authpb.READ, registry.Prefix+prefix)
 		}
 		cat, err := catalog.Open(t.Context(), catalog.Config{Client: c.Member.Login(t, "shop"), Follow: catalog.FollowUsed})
 		if err != nil {
@@ -302,8 +302,11 @@ func TestHiddenAliasesAndNamespacesAreNotDenied(t *testing.T) {
 			c.Write("inst web/a 10.0.0.1:80", "inst pay.bank/a 10.0.0.2:80")
 			root := c.Member.EnableAuth(t, "app")
 			values := map[string][]byte{
-				discovery.ServiceKey("default", "web"): (&discovery.Service{Aliases: []string{"www", "www.eu1"}}).Encode(),
-				discovery.ServiceKey("bank", "pay"):    (&discovery.Service{Aliases: []string{"payments", "eu1", "a.b"}}).Encode(),
+				registry.ServiceKey("default",
+					"web"): (&registry.Service{Aliases: []string{"www", "www.eu1"}}).Encode(),
+				registry.ServiceKey("bank", "pay"): (&registry.Service{
+					Aliases: []string{"payments", "eu1", "a.b"},
+				}).Encode(),
 			}
 			if dc != "" {
 				values[linkstate.NameKey] = []byte(dc)
@@ -314,7 +317,7 @@ func TestHiddenAliasesAndNamespacesAreNotDenied(t *testing.T) {
 				}
 			}
 			for _, prefix := range []string{"svc/default/", "inst/default/", "health/default/", "ovr/default/", "node/", "ovr-node/", "suspect/"} {
-				membertest.Grant(t, root, "app", authpb.READ, discovery.Prefix+prefix)
+				membertest.Grant(t, root, "app", authpb.READ, registry.Prefix+prefix)
 			}
 			cat, err := catalog.Open(t.Context(), catalog.Config{Client: c.Member.Login(t, "app"), Follow: catalog.FollowUsed})
 			if err != nil {

@@ -10,9 +10,9 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver/forward"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestUpstreamReplyIsRelayedWithClientFlags(t *testing.T) {
@@ -23,7 +23,7 @@ func TestUpstreamReplyIsRelayedWithClientFlags(t *testing.T) {
 	defer f.Close()
 	snap := catalog.NewSnapshot(7)
 	for _, name := range []string{"www", "many", "none"} {
-		snap = snap.WithPolicy(discovery.Service{NS: "default", Name: name, ExternalName: name + ".example"})
+		snap = snap.WithPolicy(registry.Service{NS: "default", Name: name, ExternalName: name + ".example"})
 	}
 	plain := func(*dns.Msg) {}
 	secure := func(m *dns.Msg) { m.SetEdns0(1232, true) }

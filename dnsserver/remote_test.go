@@ -8,8 +8,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
@@ -57,7 +57,7 @@ func TestOnlyAnswersFromStaleReplicaAreMarkedStale(t *testing.T) {
 		<-time.After(20 * time.Second)
 		answers("web.service.eu", "SERVFAIL", true)
 
-		put(discovery.ServiceKey("default", "web"), []byte(`{"aliases":["eu"]}`))
+		put(registry.ServiceKey("default", "web"), []byte(`{"aliases":["eu"]}`))
 		answers("eu", "10.1.0.0", false)
 	})
 }

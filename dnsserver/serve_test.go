@@ -12,8 +12,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const web = "web.default.svc.muster.internal."
@@ -206,7 +206,8 @@ func TestChangeInvalidatesOnlyAffectedEntries(t *testing.T) {
 		r.ask(t, packed(t, name, dns.TypeA))
 	}
 	built := r.counters.built.Load()
-	src.snap.Store(src.Snapshot().WithHealth(discovery.Ref{NS: "default", Svc: "web", ID: "i0000"}, &discovery.Health{Status: discovery.StatusCritical}))
+	src.snap.Store(src.Snapshot().WithHealth(registry.Ref{NS: "default", Svc: "web", ID: "i0000"},
+		&registry.Health{Status: registry.StatusCritical}))
 	if m := r.ask(t, packed(t, web, dns.TypeA)); len(m.Answer) != 0 || len(m.Ns) != 1 {
 		t.Errorf("a critical instance is answered: %v", m)
 	}
@@ -257,7 +258,7 @@ func TestTruncation(t *testing.T) {
 	}
 	for _, n := range counts {
 		snap := catalog.NewSnapshot(7, makeInstances("web", n, true)...).
-			WithPolicy(discovery.Service{NS: "default", Name: "web", MaxAnswers: 100000})
+			WithPolicy(registry.Service{NS: "default", Name: "web", MaxAnswers: 100000})
 		udp, tcp := newTestResponder(t, sourceOf(snap), false), newTestResponder(t, sourceOf(snap), true)
 		for _, tr := range transports {
 			for qtype, all := range map[uint16]int{dns.TypeA: n, dns.TypeAAAA: n, dns.TypeSRV: 2 * n} {
@@ -306,7 +307,7 @@ func TestTruncation(t *testing.T) {
 
 func TestAboveMaxAnswersASampleIsAnsweredWithoutTC(t *testing.T) {
 	snap := catalog.NewSnapshot(7, makeInstances("web", 300, false)...)
-	limited := snap.WithPolicy(discovery.Service{NS: "default", Name: "web", MaxAnswers: 64})
+	limited := snap.WithPolicy(registry.Service{NS: "default", Name: "web", MaxAnswers: 64})
 	for _, c := range []struct {
 		snap  *catalog.Snapshot
 		qtype uint16

@@ -16,8 +16,8 @@ import (
 	"github.com/miekg/dns"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
@@ -237,7 +237,9 @@ func TestConcurrentQueriesDuringCatalogChanges(t *testing.T) {
 	var churn, clients sync.WaitGroup
 	churn.Go(func() {
 		for i := 0; !stop.Load(); i++ {
-			src.snap.Store(src.Snapshot().WithPolicy(discovery.Service{NS: "default", Name: "web", DNSTTL: uint32(i%100 + 1)}))
+			src.snap.Store(src.Snapshot().WithPolicy(registry.Service{
+				NS: "default", Name: "web", DNSTTL: uint32(i%100 + 1),
+			}))
 			src.stale.Store(int64(i % 2))
 		}
 	})

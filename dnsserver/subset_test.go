@@ -7,8 +7,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // neighbour is a trusted client on another machine.
@@ -27,7 +27,7 @@ func (r *responder) askPort(t *testing.T, from netip.Addr, qtype, size uint16) (
 }
 
 func webWithLimit(n int, limit uint32) Source {
-	policy := discovery.Service{NS: "default", Name: "web", MaxAnswers: limit}
+	policy := registry.Service{NS: "default", Name: "web", MaxAnswers: limit}
 	return sourceOf(catalog.NewSnapshot(7, makeInstances("web", n, false)...).WithPolicy(policy))
 }
 

@@ -8,8 +8,8 @@ import (
 	"net/netip"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/hostaddr"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -43,13 +43,13 @@ func checkAddrSpec(s string) error {
 
 // A resolver resolves address specifications to addresses of this host.
 type resolver struct {
-	reach discovery.Reach
+	reach registry.Reach
 	// addrs lists the addresses of iface, or of all interfaces if iface is empty. Tests replace it.
 	addrs func(iface string) ([]netip.Prefix, error)
 }
 
 func newResolver(endpoints []string, members func() ([]string, error)) *resolver {
-	return &resolver{reach: discovery.Reach{Endpoints: endpoints, Members: members}, addrs: systemAddrs}
+	return &resolver{reach: registry.Reach{Endpoints: endpoints, Members: members}, addrs: systemAddrs}
 }
 
 // ErrNoAddress means that this host has no matching address. The condition may be temporary.

@@ -7,11 +7,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/pulse"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -54,9 +54,9 @@ type agent struct {
 	draining bool  // whether the lease file records a drain
 	stopped  bool  // the registrar has stopped, and leaves its lease behind
 	saveErr  error // result of the last write of the lease file
-	rejected map[discovery.Ref]*rejection
-	lapses   map[discovery.Ref]time.Time   // see noteLapses
-	crashes  map[discovery.Ref]crashReport // see noteCrashes
+	rejected map[registry.Ref]*rejection
+	lapses   map[registry.Ref]time.Time   // see noteLapses
+	crashes  map[registry.Ref]crashReport // see noteCrashes
 
 	keepLease bool // hold a lease even without services; see host.go
 	spare     bool // the lease, if there is one, has never had keys
@@ -66,7 +66,7 @@ type agent struct {
 	grantedTTL time.Duration // the TTL that the store granted
 	renewAt    time.Time
 	renewal    *renewal // the renewal whose result has not been applied, or nil
-	stored     map[discovery.Ref]storedRecord
+	stored     map[registry.Ref]storedRecord
 	// synced is set while the field "stored" matches the store. If it is false, the next pass
 	// rereads all records.
 	synced   bool
@@ -76,11 +76,11 @@ type agent struct {
 	readRev int64
 	// conflicts maps each instance that another registrar holds to the state that this agent tried
 	// to write.
-	conflicts map[discovery.Ref]discovery.State
-	holders   map[discovery.Ref]string // the owner of each record in conflicts
-	logged    map[discovery.Ref]string // conflicts that were already logged
-	adopted   map[discovery.Ref]bool
-	trackers  map[discovery.Ref]*healthTracker
+	conflicts map[registry.Ref]registry.State
+	holders   map[registry.Ref]string // the owner of each record in conflicts
+	logged    map[registry.Ref]string // conflicts that were already logged
+	adopted   map[registry.Ref]bool
+	trackers  map[registry.Ref]*healthTracker
 	healthDue time.Time // when a postponed write, usually of health, is due
 
 	failures    int
@@ -156,7 +156,9 @@ func (a *agent) backoff(failures int) time.Duration {
 // second result is true if the stored records are current enough that clients will not be directed
 // to the wrong instances. step reads the desired state only after it has confirmed the lease. After
 // a failure, step does nothing until the backoff has passed.
-func (a *agent) step(ctx context.Context, desired func() map[discovery.Ref]desiredRecord, now func() time.Time) (next time.Time, done bool) {
+func (a *agent) step(
+	ctx context.Context, desired func() map[registry.Ref]desiredRecord, now func() time.Time,
+) (next time.Time, done bool) {
 	if a.file.unverified != nil && len(desired()) == 0 {
 		_ = a.reclaim(ctx, nil) // on failure, the next call of step tries again
 	}
@@ -232,7 +234,9 @@ func errorText(err error) string {
 const maxRestarts = 3
 
 // runPass does the renewals, reads and writes that are due. It starts over if the lease changes.
-func (a *agent) runPass(ctx context.Context, desired func() map[discovery.Ref]desiredRecord, now func() time.Time) (err error) {
+func (a *agent) runPass(
+	ctx context.Context, desired func() map[registry.Ref]desiredRecord, now func() time.Time,
+) (err error) {
 	if a.file.unverified != nil {
 		if err := a.reclaim(ctx, desired()); err != nil {
 			return err
@@ -273,7 +277,7 @@ func (a *agent) runPass(ctx context.Context, desired func() map[discovery.Ref]de
 		case errors.Is(err, sdk.ErrLeaseNotFound):
 			a.logger.Warn("lease is gone; registering again", "lease", a.lease)
 			a.dropLease()
-		case errors.Is(err, discovery.ErrNotHeld):
+		case errors.Is(err, registry.ErrNotHeld):
 			a.synced = false
 		default:
 			return err

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/limit/fairshare"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar/internal/aliases"
 	"github.com/musterhq/muster/sdk"
 )
@@ -20,7 +20,7 @@ import (
 //
 // The target may be a service's name or its ID. Users choose their IDs freely, so a match with the
 // ID of another user's service is used only if nothing else matches the target.
-func (r *Registrar) probeAlias(ctx context.Context, c discovery.Check) probe.Result {
+func (r *Registrar) probeAlias(ctx context.Context, c registry.Check) probe.Result {
 	select {
 	case <-r.started: // until then, the target's source may not have defined it
 	case <-ctx.Done():
@@ -33,7 +33,7 @@ func (r *Registrar) probeAlias(ctx context.Context, c discovery.Check) probe.Res
 		if !byName && c.Target != d.instance.OriginalID && c.Target != d.instance.OriginalName {
 			continue
 		}
-		switch err := r.permitAlias(ctx, user, discovery.Ref{NS: d.instance.NS, Svc: d.instance.Svc}); {
+		switch err := r.permitAlias(ctx, user, registry.Ref{NS: d.instance.NS, Svc: d.instance.Svc}); {
 		case errors.Is(err, sdk.ErrPermissionDenied):
 		case err != nil:
 			return unconfirmed(c.Target, err)
@@ -57,7 +57,12 @@ func (r *Registrar) probeAlias(ctx context.Context, c discovery.Check) probe.Res
 	found := false
 	switch err := r.permitAlias(ctx, user, aliases.Service(c.Target)); {
 	case errors.Is(err, sdk.ErrPermissionDenied):
-		res = probe.Result{Status: discovery.StatusCritical, Output: fmt.Sprintf("the user who registered this check has no read permission for %s: grant that permission", c.Target)}
+		res = probe.Result{
+			Status: registry.StatusCritical,
+			Output: fmt.Sprintf(
+				"the user who registered this check has no read permission for %s: grant that permission", c.Target,
+			),
+		}
 	case err != nil:
 		res = unconfirmed(c.Target, err)
 	default:
@@ -69,7 +74,7 @@ func (r *Registrar) probeAlias(ctx context.Context, c discovery.Check) probe.Res
 	return res
 }
 
-func (r *Registrar) permitAlias(ctx context.Context, user string, service discovery.Ref) error {
+func (r *Registrar) permitAlias(ctx context.Context, user string, service registry.Ref) error {
 	if user == "" || r.mayFollow == nil {
 		return nil
 	}
@@ -82,14 +87,14 @@ func unconfirmed(target string, err error) probe.Result {
 
 // bestOf returns the best status among instances of this host.
 func (r *Registrar) bestOf(target string, defs []definition) probe.Result {
-	res := probe.Result{Status: discovery.StatusCritical}
+	res := probe.Result{Status: registry.StatusCritical}
 	for _, d := range defs {
 		s := r.service(d)
-		if status := s.Status(); status.Serving() && res.Status != discovery.StatusPassing {
+		if status := s.Status(); status.Serving() && res.Status != registry.StatusPassing {
 			res.Status = status
 		}
 		// An instance that is out of traffic stays so, whatever its checks will find.
-		waiting, failed := false, s.heldBack || s.Instance.State == discovery.StateDraining
+		waiting, failed := false, s.heldBack || s.Instance.State == registry.StateDraining
 		for _, c := range s.Checks {
 			waiting = waiting || !c.State.Decided || c.State.Provisional
 			failed = failed || hasFailed(c.State)
@@ -102,8 +107,8 @@ func (r *Registrar) bestOf(target string, defs []definition) probe.Result {
 }
 
 // targetMatches reports whether target, of the form SERVICE[.NAMESPACE][/ID], selects the instance.
-func targetMatches(target string, in *discovery.Instance) bool {
+func targetMatches(target string, in *registry.Instance) bool {
 	service, id, one := strings.Cut(strings.ToLower(target), "/")
-	named := service == in.Svc+"."+in.NS || service == in.Svc && in.NS == discovery.DefaultNamespace
+	named := service == in.Svc+"."+in.NS || service == in.Svc && in.NS == registry.DefaultNamespace
 	return named && (!one || id == in.ID)
 }

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // API returns the HTTP handler through which local services communicate with the registrar:
@@ -26,8 +26,8 @@ import (
 // from browsers, so that a web page cannot report for a service.
 func (r *Registrar) API() http.Handler {
 	mux := http.NewServeMux()
-	for verb, status := range map[string]discovery.Status{
-		"pass": discovery.StatusPassing, "warn": discovery.StatusWarning, "fail": discovery.StatusCritical,
+	for verb, status := range map[string]registry.Status{
+		"pass": registry.StatusPassing, "warn": registry.StatusWarning, "fail": registry.StatusCritical,
 	} {
 		feed := func(w http.ResponseWriter, req *http.Request) { r.serveReport(w, req, status) }
 		mux.HandleFunc("PUT /v1/"+verb+"/{check...}", feed)
@@ -68,7 +68,7 @@ func (s Status) notReadyReason() string {
 	return "a check is critical"
 }
 
-func (r *Registrar) serveReport(w http.ResponseWriter, req *http.Request, status discovery.Status) {
+func (r *Registrar) serveReport(w http.ResponseWriter, req *http.Request, status registry.Status) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, req.Body, probe.MaxOutput))
 	if err != nil {
 		http.Error(w, fmt.Sprintf("cannot read the check output: %v: send at most %d bytes", err, probe.MaxOutput), http.StatusRequestEntityTooLarge)

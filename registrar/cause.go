@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/removal"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // maxCrashes bounds the crashes of unregistered instances that wait for the store.
@@ -18,7 +18,7 @@ type crashReport struct {
 	inherited bool // only an earlier process had defined the instance
 	// unstored, if set, is a record to store first. The cluster learns of a crash only from a
 	// removal.
-	unstored *discovery.Instance
+	unstored *registry.Instance
 }
 
 // noteFailedStart records the crash of a service that may not be registered. The caller holds
@@ -31,20 +31,20 @@ func (r *Registrar) noteFailedStart(source string, s ServiceConfig) {
 	s = r.withMaintenance(s, cfg.Node.Name)
 	d, err := cfg.definition(&s, placeholderAddr)
 	in := &d.instance
-	in.Source, in.State, in.Addr, in.StartUnixMS = source, discovery.StateStarting, "", time.Now().UnixMilli()
+	in.Source, in.State, in.Addr, in.StartUnixMS = source, registry.StateStarting, "", time.Now().UnixMilli()
 	if err == nil && !s.Draining && r.holdReason(in) == "" && len(r.defining.crashes) < maxCrashes {
 		r.defining.crashes[in.Ref()] = crashReport{unstored: in}
 	}
 }
 
 // noteCrashes deletes the crashes whose instances are gone, and keeps a copy of the others.
-func (a *agent) noteCrashes(crashes map[discovery.Ref]crashReport, defs map[discovery.Ref]definition, draining bool) {
+func (a *agent) noteCrashes(crashes map[registry.Ref]crashReport, defs map[registry.Ref]definition, draining bool) {
 	for ref, c := range crashes {
 		_, defined := defs[ref]
 		_, held := a.conflicts[ref]
 		h, stored := a.stored[ref]
 		// A draining record is that of an earlier run, and its removal would not count as a crash.
-		if (stored && h.state != discovery.StateDraining) || draining || held || a.rejected[ref] != nil {
+		if (stored && h.state != registry.StateDraining) || draining || held || a.rejected[ref] != nil {
 			c.unstored = nil
 			crashes[ref] = c
 		}
@@ -56,10 +56,10 @@ func (a *agent) noteCrashes(crashes map[discovery.Ref]crashReport, defs map[disc
 }
 
 // addFailedStarts adds the records that must be stored before they can be removed as crashed.
-func (a *agent) addFailedStarts(desired map[discovery.Ref]desiredRecord) {
+func (a *agent) addFailedStarts(desired map[registry.Ref]desiredRecord) {
 	for ref, c := range a.crashes {
 		if c.unstored != nil {
-			health := &discovery.Health{Status: discovery.StatusCritical, Reason: "the program has crashed"}
+			health := &registry.Health{Status: registry.StatusCritical, Reason: "the program has crashed"}
 			w := desiredRecord{instance: *c.unstored, health: health}
 			w.instance.Epoch = a.epoch
 			desired[ref] = w
@@ -68,14 +68,14 @@ func (a *agent) addFailedStarts(desired map[discovery.Ref]desiredRecord) {
 }
 
 // hasStoredFailedStart reports whether one of the instances is stored only in order to be removed.
-func (a *agent) hasStoredFailedStart(refs []discovery.Ref) bool {
-	return slices.ContainsFunc(refs, func(ref discovery.Ref) bool {
-		return a.crashes[ref].unstored != nil && a.stored[ref].state == discovery.StateStarting
+func (a *agent) hasStoredFailedStart(refs []registry.Ref) bool {
+	return slices.ContainsFunc(refs, func(ref registry.Ref) bool {
+		return a.crashes[ref].unstored != nil && a.stored[ref].state == registry.StateStarting
 	})
 }
 
 // removalCause returns why a stored instance is no longer desired.
-func (a *agent) removalCause(ref discovery.Ref, now time.Time) removal.Cause {
+func (a *agent) removalCause(ref registry.Ref, now time.Time) removal.Cause {
 	// A program that is found dead after a reboot has probably ended with its host.
 	if c, ok := a.crashes[ref]; ok && (!c.inherited || !a.rebooted) {
 		return removal.Crashed
@@ -88,8 +88,8 @@ func (a *agent) removalCause(ref discovery.Ref, now time.Time) removal.Cause {
 
 // deregisterWithCause is like deregister, but tells readers why each instance is removed. Accidents
 // come last, because the leader judges a service by its last removal.
-func (a *agent) deregisterWithCause(ctx context.Context, refs []discovery.Ref, now time.Time) error {
-	byCause := map[removal.Cause][]discovery.Ref{}
+func (a *agent) deregisterWithCause(ctx context.Context, refs []registry.Ref, now time.Time) error {
+	byCause := map[removal.Cause][]registry.Ref{}
 	for _, ref := range refs {
 		cause := a.removalCause(ref, now)
 		byCause[cause] = append(byCause[cause], ref)

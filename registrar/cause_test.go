@@ -5,14 +5,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/removal"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestARebootExcusesOnlyTheProgramsThatEndedWithIt(t *testing.T) {
-	before, after := discovery.Ref{ID: "before"}, discovery.Ref{ID: "after"}
-	a := &agent{rebooted: true, crashes: map[discovery.Ref]crashReport{before: {inherited: true}, after: {}}}
-	for ref, want := range map[discovery.Ref]removal.Cause{before: removal.Deregistered, after: removal.Crashed} {
+	before, after := registry.Ref{ID: "before"}, registry.Ref{ID: "after"}
+	a := &agent{rebooted: true, crashes: map[registry.Ref]crashReport{before: {inherited: true}, after: {}}}
+	for ref, want := range map[registry.Ref]removal.Cause{before: removal.Deregistered, after: removal.Crashed} {
 		if got := a.removalCause(ref, time.Now()); got != want {
 			t.Errorf("%s: got the cause %d, want %d", ref.ID, got, want)
 		}
@@ -33,7 +33,7 @@ func TestAFailedStartWaitsForTheStore(t *testing.T) {
 		}},
 		"already stored": {before: func(r *Registrar) { noError(t, r.Set("a", web)) }},
 		"in maintenance": {before: func(r *Registrar) {
-			noError(t, r.SetMaintenance(map[discovery.Ref]string{web[0].ref("h1"): ""}))
+			noError(t, r.SetMaintenance(map[registry.Ref]string{web[0].ref("h1"): ""}))
 		}},
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -12,9 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/redact"
-	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 )
 
 // CheckConfig configures a health check. Exactly one of HTTP, TCP, UDP, GRPC, Exec, TTL, Container
@@ -54,15 +54,15 @@ type CheckConfig struct {
 	// Initial is the status before the first result: passing, warning or critical (the default).
 	Initial string `yaml:"initial"`
 
-	// The following fields are documented in discovery.CheckOptions.
-	Method    string              `yaml:"method"`
-	Headers   *map[string]string  `yaml:"headers"`
-	Send      string              `yaml:"send"`
-	Redirects bool                `yaml:"redirects"`
-	HideBody  bool                `yaml:"hide_body" json:",omitempty"`
-	Expect    *ExpectConfig       `yaml:"expect"`
-	TLS       *discovery.CheckTLS `yaml:"tls"`
-	// StoreBody is documented in discovery.CheckOptions. In a file, "hide_body: false" sets it.
+	// The following fields are documented in registry.CheckOptions.
+	Method    string             `yaml:"method"`
+	Headers   *map[string]string `yaml:"headers"`
+	Send      string             `yaml:"send"`
+	Redirects bool               `yaml:"redirects"`
+	HideBody  bool               `yaml:"hide_body" json:",omitempty"`
+	Expect    *ExpectConfig      `yaml:"expect"`
+	TLS       *registry.CheckTLS `yaml:"tls"`
+	// StoreBody is documented in registry.CheckOptions. In a file, "hide_body: false" sets it.
 	StoreBody bool `yaml:"-" json:",omitempty"`
 
 	// Registrant is the user who defined the check. The default is the service's registrant.
@@ -83,8 +83,8 @@ type ExpectConfig struct {
 }
 
 // toCheck converts c to a Check. It adds the instance's address if c has only a path or a port.
-func (c *CheckConfig) toCheck(in *discovery.Instance) (ch discovery.Check, err error) {
-	ch = discovery.Check{
+func (c *CheckConfig) toCheck(in *registry.Instance) (ch registry.Check, err error) {
+	ch = registry.Check{
 		ID: c.ID, TTL: c.TTL, Interval: c.Interval, Timeout: c.Timeout, Rise: c.Rise, Fall: c.Fall, Damp: c.Damp, Options: c.options(),
 		Remote: c.Remote,
 	}
@@ -92,9 +92,11 @@ func (c *CheckConfig) toCheck(in *discovery.Instance) (ch discovery.Check, err e
 		ch.Consul, ch.WarnAfter = true, c.Consul.WarnAfter
 	}
 	given := 0
-	for kind, yes := range map[discovery.CheckKind]bool{
-		discovery.CheckHTTP: c.HTTP != "", discovery.CheckTCP: c.TCP != "", discovery.CheckUDP: c.UDP != "", discovery.CheckGRPC: c.GRPC != "",
-		discovery.CheckExec: c.Exec != nil, discovery.CheckTTL: c.TTL != 0, discovery.CheckContainer: c.Container != "", discovery.CheckAlias: c.Alias != "",
+	for kind, yes := range map[registry.CheckKind]bool{
+		registry.CheckHTTP: c.HTTP != "", registry.CheckTCP: c.TCP != "",
+		registry.CheckUDP: c.UDP != "", registry.CheckGRPC: c.GRPC != "",
+		registry.CheckExec: c.Exec != nil, registry.CheckTTL: c.TTL != 0,
+		registry.CheckContainer: c.Container != "", registry.CheckAlias: c.Alias != "",
 	} {
 		if yes {
 			ch.Kind, given = kind, given+1
@@ -103,7 +105,7 @@ func (c *CheckConfig) toCheck(in *discovery.Instance) (ch discovery.Check, err e
 	if given != 1 {
 		return ch, fmt.Errorf("the check sets %d of the fields http, tcp, udp, grpc, exec, ttl, container and alias: specify exactly one", given)
 	}
-	if ch.Kind == discovery.CheckTTL && (c.Interval != 0 || c.Timeout != 0) {
+	if ch.Kind == registry.CheckTTL && (c.Interval != 0 || c.Timeout != 0) {
 		return ch, errors.New("ttl: interval and timeout do not apply to a ttl check: remove them")
 	}
 	if ch.Target, err = c.target(in); err != nil {
@@ -111,9 +113,9 @@ func (c *CheckConfig) toCheck(in *discovery.Instance) (ch discovery.Check, err e
 	}
 	switch strings.ToLower(c.Initial) {
 	case "passing":
-		ch.Initial = discovery.StatusPassing
+		ch.Initial = registry.StatusPassing
 	case "warning":
-		ch.Initial = discovery.StatusWarning
+		ch.Initial = registry.StatusWarning
 	case "critical", "":
 	default:
 		return ch, fmt.Errorf("initial: %q is unknown: use passing, warning or critical", c.Initial)
@@ -123,7 +125,7 @@ func (c *CheckConfig) toCheck(in *discovery.Instance) (ch discovery.Check, err e
 }
 
 // validateCheck is like Check.Validate, but its error omits credentials in the check's target.
-func validateCheck(ch discovery.Check) error {
+func validateCheck(ch registry.Check) error {
 	err := ch.Validate()
 	shown := redact.URL(ch.Target)
 	if err == nil || shown == ch.Target {
@@ -133,12 +135,13 @@ func validateCheck(ch discovery.Check) error {
 	if err = ch.Validate(); err != nil {
 		return err
 	}
-	return fmt.Errorf("%s: %w: %q has characters that are not allowed: percent-encode them", ch.Kind, discovery.ErrInvalid, shown)
+	return fmt.Errorf("%s: %w: %q has characters that are not allowed: percent-encode them",
+		ch.Kind, registry.ErrInvalid, shown)
 }
 
 // options returns the check's options, or nil if none is set.
-func (c *CheckConfig) options() *discovery.CheckOptions {
-	o := discovery.CheckOptions{
+func (c *CheckConfig) options() *registry.CheckOptions {
+	o := registry.CheckOptions{
 		Method: strings.ToUpper(c.Method), Send: c.Send, Redirects: c.Redirects, TLS: c.TLS,
 		HideBody: c.HideBody, StoreBody: c.StoreBody && c.HTTP != "",
 	}
@@ -157,7 +160,7 @@ func (c *CheckConfig) options() *discovery.CheckOptions {
 	return &o
 }
 
-func (c *CheckConfig) target(in *discovery.Instance) (string, error) {
+func (c *CheckConfig) target(in *registry.Instance) (string, error) {
 	switch {
 	case strings.HasPrefix(c.HTTP, "/"):
 		path, err := url.ParseRequestURI(c.HTTP)
@@ -184,7 +187,7 @@ func (c *CheckConfig) target(in *discovery.Instance) (string, error) {
 
 // portAddress returns host:port for a port name. If the instance has only one port, under any number
 // of names, a protocol name such as "http" also selects that port.
-func portAddress(in *discovery.Instance, name, proto string) (string, error) {
+func portAddress(in *registry.Instance, name, proto string) (string, error) {
 	if strings.Contains(name, ":") {
 		return name, nil
 	}

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A registrar whose lease file comes from another machine or boot may be a clone of a running host.
@@ -13,8 +13,8 @@ import (
 // withoutOriginals returns the instances that this registrar may try to register. It records the others
 // as conflicts.
 func (a *agent) withoutOriginals(
-	ctx context.Context, desired map[discovery.Ref]desiredRecord, refs []discovery.Ref,
-) (allowed []discovery.Ref, err error) {
+	ctx context.Context, desired map[registry.Ref]desiredRecord, refs []registry.Ref,
+) (allowed []registry.Ref, err error) {
 	if _, canAsk := a.store.(leaseTimer); !a.file.copied || !canAsk {
 		return refs, nil
 	}
@@ -77,7 +77,7 @@ func (a *agent) noteStopped() {
 }
 
 // settleCopy records that this machine is no clone, or has replaced its original.
-func (a *agent) settleCopy(desired map[discovery.Ref]desiredRecord) {
+func (a *agent) settleCopy(desired map[registry.Ref]desiredRecord) {
 	if a.file.copied && len(a.stored) > 0 && len(a.stored) >= len(desired) && len(a.conflicts) == 0 {
 		a.file.copied = false
 		a.save()

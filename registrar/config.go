@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -127,8 +127,8 @@ type ServiceConfig struct {
 	Priority   uint32            `yaml:"priority"`
 	// Zero records which of Weight, WarnWeight and Priority were explicitly set to 0. A 0 that is
 	// not recorded here selects the default.
-	Zero   discovery.Zeros `yaml:"-"`
-	Checks []CheckConfig   `yaml:"checks"`
+	Zero   registry.Zeros `yaml:"-"`
+	Checks []CheckConfig  `yaml:"checks"`
 	// TaggedAddrs holds the instance's other addresses, keyed by a name such as "wan".
 	TaggedAddrs map[string]string `yaml:"tagged_addrs"`
 	// DeregisterAfter removes the instance from the store once a check has been critical for that
@@ -142,7 +142,7 @@ type ServiceConfig struct {
 	Consul *consuldef.Service `yaml:"-" json:",omitempty"`
 	// Draining keeps the instance registered but out of traffic.
 	Draining bool `yaml:"-"`
-	// DNSTTLHint sets the field of the same name in [discovery.Instance].
+	// DNSTTLHint sets the field of the same name in [registry.Instance].
 	DNSTTLHint uint32 `yaml:"-" json:",omitempty"`
 	// Trust limits the targets and kinds of the service's checks.
 	Trust Trust `yaml:"-"`
@@ -166,7 +166,7 @@ func ParsePort(s string) (Port, error) {
 		return Port{}, invalid("port %q: expected a number from 1 to 65535, or NUMBER/udp", s)
 	}
 	if !ok {
-		proto = discovery.DefaultProto
+		proto = registry.DefaultProto
 	}
 	return Port{uint32(n), proto}, nil
 }
@@ -218,7 +218,7 @@ func (c *Config) Normalize() error {
 func (c *Config) Validate() error {
 	var errs []error
 	add := func(field, problem, remedy string) {
-		errs = append(errs, invalid("%w", &discovery.FieldError{Field: field, Problem: problem, Remedy: remedy}))
+		errs = append(errs, invalid("%w", &registry.FieldError{Field: field, Problem: problem, Remedy: remedy}))
 	}
 	if c.Lease.TTL < MinTTL || c.Lease.TTL > time.Hour {
 		add("lease.ttl", fmt.Sprintf("%v is out of range", c.Lease.TTL), fmt.Sprintf("use %v to 1h", MinTTL))
@@ -261,7 +261,7 @@ func checkLoopback(addr string) error {
 	host, _, err := net.SplitHostPort(addr)
 	ip, iperr := netip.ParseAddr(host)
 	if err != nil || host != "localhost" && (iperr != nil || !ip.IsLoopback()) {
-		return invalid("%w", &discovery.FieldError{
+		return invalid("%w", &registry.FieldError{
 			Field: "api.http", Problem: fmt.Sprintf("%q is not a loopback address", addr), Remedy: "use 127.0.0.1:PORT, or set api.unix instead",
 		})
 	}

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const full = `
@@ -52,23 +52,32 @@ func TestAFullConfigurationBecomesDefinitions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	api := defs[discovery.Ref{NS: "prod", Svc: "api", ID: "h12-api"}]
+	api := defs[registry.Ref{NS: "prod", Svc: "api", ID: "h12-api"}]
 	in := api.instance
 	if string(in.Encode()) != `{"id":"h12-api","ns":"prod","svc":"api","node":"h12","version":"1.4.2","tags":["v2"],"meta":{"team":"x"},`+
 		`"endpoints":[{"name":"dns","proto":"udp","addr":"10.0.0.7","port":53},{"name":"http","proto":"tcp","addr":"10.0.0.7","port":8080}],`+
 		`"weight":50,"warn_weight":5,"priority":10,"locality":{"region":"eu","zone":"a","labels":{"rack":"r1"}},"state":"UP","owner":"h12"}` {
 		t.Fatalf("got %s", in.Encode())
 	}
-	want := map[string]discovery.Check{
-		"http":  {ID: "http", Kind: discovery.CheckHTTP, Target: "http://127.0.0.1:8080/healthz", Interval: 5 * time.Second, Timeout: time.Second, Rise: 2, Fall: 3},
-		"ready": {ID: "ready", Kind: discovery.CheckHTTP, Target: "http://10.0.0.7:8080/ready?deep=1", Interval: 10 * time.Second, Timeout: 5 * time.Second, Rise: 2, Fall: 3},
-		"tcp":   {ID: "tcp", Kind: discovery.CheckTCP, Target: "10.0.0.7:8080", Interval: 10 * time.Second, Timeout: 5 * time.Second, Rise: 2, Fall: 3},
-		"self":  {ID: "self", Kind: discovery.CheckTTL, TTL: 30 * time.Second, Rise: 1, Fall: 1},
+	want := map[string]registry.Check{
+		"http": {
+			ID: "http", Kind: registry.CheckHTTP, Target: "http://127.0.0.1:8080/healthz",
+			Interval: 5 * time.Second, Timeout: time.Second, Rise: 2, Fall: 3,
+		},
+		"ready": {
+			ID: "ready", Kind: registry.CheckHTTP, Target: "http://10.0.0.7:8080/ready?deep=1",
+			Interval: 10 * time.Second, Timeout: 5 * time.Second, Rise: 2, Fall: 3,
+		},
+		"tcp": {
+			ID: "tcp", Kind: registry.CheckTCP, Target: "10.0.0.7:8080",
+			Interval: 10 * time.Second, Timeout: 5 * time.Second, Rise: 2, Fall: 3,
+		},
+		"self": {ID: "self", Kind: registry.CheckTTL, TTL: 30 * time.Second, Rise: 1, Fall: 1},
 	}
 	if !reflect.DeepEqual(api.checks, want) {
 		t.Fatalf("got %+v", api.checks)
 	}
-	web := defs[discovery.Ref{NS: "default", Svc: "web", ID: "special"}]
+	web := defs[registry.Ref{NS: "default", Svc: "web", ID: "special"}]
 	if web.instance.Endpoints[0].Addr != "2001:db8::1" {
 		t.Fatalf("got %+v", web.instance)
 	}
@@ -158,7 +167,7 @@ services:
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := defs[discovery.Ref{NS: "default", Svc: "api", ID: "h1-api"}]
+	d := defs[registry.Ref{NS: "default", Svc: "api", ID: "h1-api"}]
 	want := `{"id":"h1-api","ns":"default","svc":"api","node":"h1","version":"1.10","tags":["2.0","env:prod"],` +
 		`"meta":{"build":"00042","commit":"0123456","phone":"+4930123"},"endpoints":[{"name":"http","proto":"tcp","addr":"2001:db8::1","port":8080},` +
 		`{"name":"dns","proto":"udp","addr":"2001:db8::1","port":53}],"weight":0,"warn_weight":1,"priority":0,"locality":{"zone":"010"},"state":"UP","owner":"h1"}`
@@ -188,7 +197,7 @@ func FuzzParse(f *testing.F) {
 
 func TestResolveAddressSpecs(t *testing.T) {
 	r := &resolver{
-		reach: discovery.Reach{
+		reach: registry.Reach{
 			Endpoints: []string{"unreachable:2379", "https://s1:2379"},
 			Outbound: func(host string) (netip.Addr, error) {
 				if host != "s1" {
@@ -246,13 +255,13 @@ func TestBackoffIsCappedAndRenewalSpread(t *testing.T) {
 
 func TestDiff(t *testing.T) {
 	at := time.Unix(1000, 0)
-	in := func(id, version string) discovery.Instance {
-		return discovery.Instance{ID: id, NS: "default", Svc: "web", Version: version}
+	in := func(id, version string) registry.Instance {
+		return registry.Instance{ID: id, NS: "default", Svc: "web", Version: version}
 	}
-	r := func(id string) discovery.Ref { return discovery.Ref{NS: "default", Svc: "web", ID: id} }
+	r := func(id string) registry.Ref { return registry.Ref{NS: "default", Svc: "web", ID: id} }
 	enc := func(id string) string { i := in(id, "1"); return string(i.EncodeKnown()) }
-	ok, bad := &discovery.Health{Status: discovery.StatusPassing}, &discovery.Health{Status: discovery.StatusCritical}
-	p := diff(map[discovery.Ref]desiredRecord{
+	ok, bad := &registry.Health{Status: registry.StatusPassing}, &registry.Health{Status: registry.StatusCritical}
+	p := diff(map[registry.Ref]desiredRecord{
 		r("same"):    {instance: in("same", "1"), health: ok},
 		r("new"):     {instance: in("new", "1")},
 		r("changed"): {instance: in("changed", "2")},
@@ -262,7 +271,7 @@ func TestDiff(t *testing.T) {
 		r("pending"): {instance: in("pending", "1"), pending: true},
 		r("kept"):    {instance: in("kept", "2"), pending: true},
 		r("blocked"): {instance: in("blocked", "1")},
-	}, map[discovery.Ref]storedRecord{
+	}, map[registry.Ref]storedRecord{
 		r("same"):    {encoded: enc("same"), health: ok},
 		r("changed"): {encoded: enc("changed")},
 		r("sick"):    {encoded: enc("sick"), health: ok, wrote: at.Add(-2 * time.Second)},
@@ -270,10 +279,10 @@ func TestDiff(t *testing.T) {
 		r("checked"): {encoded: enc("checked")},
 		r("kept"):    {encoded: enc("kept")},
 		r("gone"):    {encoded: enc("gone")},
-	}, map[discovery.Ref]discovery.State{r("blocked"): discovery.StateUnset}, at)
+	}, map[registry.Ref]registry.State{r("blocked"): registry.StateUnset}, at)
 	want := plan{
-		register: []discovery.Ref{r("changed"), r("checked"), r("new")}, health: []discovery.Ref{r("sick")},
-		deregister: []discovery.Ref{r("gone")}, healthDue: at.Add(700 * time.Millisecond),
+		register: []registry.Ref{r("changed"), r("checked"), r("new")}, health: []registry.Ref{r("sick")},
+		deregister: []registry.Ref{r("gone")}, healthDue: at.Add(700 * time.Millisecond),
 	}
 	if !reflect.DeepEqual(p, want) {
 		t.Fatalf("got  %+v\nwant %+v", p, want)

@@ -9,15 +9,15 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 )
 
 // A definition is an instance to keep registered, with its checks by ID.
 type definition struct {
-	instance discovery.Instance
-	checks   map[string]discovery.Check
+	instance registry.Instance
+	checks   map[string]registry.Check
 	// thresholds holds each check's rise and fall as configured, without the defaults.
 	thresholds map[string]thresholds
 	// The field "unresolved" is set while the instance's address is unknown. The stored record is
@@ -66,8 +66,8 @@ func hasFailed(s probe.State) bool {
 // definitions returns the definitions of the configured services. The argument "resolve" is a
 // function that converts an address setting to an address. Such a setting is empty or begins with
 // "iface:" or "cidr:".
-func (c *Config) definitions(resolve func(spec string) (string, error)) (map[discovery.Ref]definition, error) {
-	out := make(map[discovery.Ref]definition, len(c.Services))
+func (c *Config) definitions(resolve func(spec string) (string, error)) (map[registry.Ref]definition, error) {
+	out := make(map[registry.Ref]definition, len(c.Services))
 	var errs []error
 	for i := range c.Services {
 		s := &c.Services[i]
@@ -105,10 +105,13 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 		}
 	}
 	ref := s.ref(c.Node.Name)
-	in := discovery.Instance{
+	in := registry.Instance{
 		ID: ref.ID, NS: ref.NS, Svc: ref.Svc, Node: c.Node.Name, Version: s.Version, Tags: s.Tags, Meta: s.Meta, TaggedAddrs: s.TaggedAddrs,
-		Weight: s.Weight, WarnWeight: s.WarnWeight, Priority: s.Priority, Zero: s.Zero, State: discovery.StateUp, Owner: c.Node.Name,
-		Locality: discovery.Locality{Region: c.Node.Locality.Region, Zone: c.Node.Locality.Zone, Labels: c.Node.Locality.Labels},
+		Weight: s.Weight, WarnWeight: s.WarnWeight, Priority: s.Priority,
+		Zero: s.Zero, State: registry.StateUp, Owner: c.Node.Name,
+		Locality: registry.Locality{
+			Region: c.Node.Locality.Region, Zone: c.Node.Locality.Zone, Labels: c.Node.Locality.Labels,
+		},
 	}
 	in.DNSTTLHint = s.DNSTTLHint
 	if ref.Svc != s.Name {
@@ -124,17 +127,22 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 		in.TaggedAddrs = c.Node.TaggedAddrs
 	}
 	if s.Draining {
-		in.State = discovery.StateDraining
+		in.State = registry.StateDraining
 	}
 	for _, name := range s.Consul.PortOrder(slices.Collect(maps.Keys(s.Ports))) {
-		in.Endpoints = append(in.Endpoints, discovery.Endpoint{Name: strings.ToLower(name), Proto: s.Ports[name].Proto, Addr: addr, Port: s.Ports[name].Number})
+		in.Endpoints = append(in.Endpoints, registry.Endpoint{
+			Name: strings.ToLower(name), Proto: s.Ports[name].Proto, Addr: addr, Port: s.Ports[name].Number,
+		})
 	}
 	s.setConsulDetails(&in)
 	in.Normalize()
-	if err := in.Validate(discovery.Naming{}); err != nil {
+	if err := in.Validate(registry.Naming{}); err != nil {
 		return definition{}, err
 	}
-	d := definition{instance: in, checks: map[string]discovery.Check{}, spec: spec, deregisterAfter: s.DeregisterAfter, registrant: s.Registrant}
+	d := definition{
+		instance: in, checks: map[string]registry.Check{}, spec: spec,
+		deregisterAfter: s.DeregisterAfter, registrant: s.Registrant,
+	}
 	d.definers, d.ownLimits, d.thresholds = map[string]string{}, map[string]time.Duration{}, map[string]thresholds{}
 	for k := range s.Checks {
 		ch, err := s.Checks[k].toCheck(&in)
@@ -162,7 +170,7 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 }
 
 // setConsulDetails adds what a definition in Consul's terms says beyond the service's other fields.
-func (s *ServiceConfig) setConsulDetails(in *discovery.Instance) {
+func (s *ServiceConfig) setConsulDetails(in *registry.Instance) {
 	if s.Consul == nil {
 		return
 	}
@@ -195,7 +203,7 @@ func rejectPlaceholders(s *ServiceConfig) error {
 
 // normalize fills in the defaults. It is idempotent.
 func (s *ServiceConfig) normalize(node string) {
-	s.NS, s.Addr = strings.ToLower(cmp.Or(s.NS, discovery.DefaultNamespace)), trimBrackets(s.Addr)
+	s.NS, s.Addr = strings.ToLower(cmp.Or(s.NS, registry.DefaultNamespace)), trimBrackets(s.Addr)
 	if s.Foreign {
 		s.ID = cmp.Or(s.ID, s.Name)
 		return
@@ -204,7 +212,7 @@ func (s *ServiceConfig) normalize(node string) {
 		s.Name = strings.ToLower(s.Name)
 	}
 	if !s.isFreeText(s.ID) {
-		s.ID = cmp.Or(strings.ToLower(s.ID), discovery.LocalID(node, s.Name))
+		s.ID = cmp.Or(strings.ToLower(s.ID), registry.LocalID(node, s.Name))
 	}
 }
 
@@ -215,13 +223,13 @@ func (s *ServiceConfig) isFreeText(name string) bool {
 }
 
 // ref returns the name under which a normalized service is stored.
-func (s *ServiceConfig) ref(node string) discovery.Ref {
-	ref := discovery.Ref{NS: s.NS, Svc: s.Name, ID: s.ID}
+func (s *ServiceConfig) ref(node string) registry.Ref {
+	ref := registry.Ref{NS: s.NS, Svc: s.Name, ID: s.ID}
 	if s.isFreeText(s.Name) {
-		ref.Svc = discovery.Label(s.Name)
+		ref.Svc = registry.Label(s.Name)
 	}
 	if s.isFreeText(s.ID) {
-		ref.ID = discovery.LocalID(node, s.ID)
+		ref.ID = registry.LocalID(node, s.ID)
 	}
 	return ref
 }

@@ -8,15 +8,15 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/checkreason"
 )
 
 // A desiredRecord is the state that should be stored for one instance.
 type desiredRecord struct {
-	instance discovery.Instance
-	health   *discovery.Health // nil if the instance has no checks
+	instance registry.Instance
+	health   *registry.Health // nil if the instance has no checks
 	// pending is set while the desired state is unknown. An existing record is then left unchanged.
 	// The state is unknown in three cases:
 	//
@@ -53,7 +53,7 @@ func (w desiredRecord) same(other desiredRecord) bool {
 }
 
 // sameVerdict reports whether a and b have the same statuses, provisional failures and timing.
-func sameVerdict(a, b *discovery.Health) bool {
+func sameVerdict(a, b *registry.Health) bool {
 	if a == nil || b == nil {
 		return a == b
 	}
@@ -74,7 +74,7 @@ type healthTracker struct {
 	displacing bool
 	// registered is set while the instance is known to be stored under this registrar's lease.
 	registered         bool
-	status             discovery.Status
+	status             registry.Status
 	provisional        []string // the checks whose failures are provisional
 	failsProvisionally bool     // the instance is critical only because of those
 	since              time.Time
@@ -89,15 +89,15 @@ type healthTracker struct {
 // The "adopted" map lists the instances that were already registered at startup. The caller must
 // keep the "trackers" map between calls. computeDesired deletes the trackers of removed instances.
 func computeDesired(
-	defs map[discovery.Ref]definition, states map[probe.Key]probe.State, adopted map[discovery.Ref]bool,
-	trackers map[discovery.Ref]*healthTracker, draining bool, epoch uint64, now time.Time,
-) map[discovery.Ref]desiredRecord {
+	defs map[registry.Ref]definition, states map[probe.Key]probe.State, adopted map[registry.Ref]bool,
+	trackers map[registry.Ref]*healthTracker, draining bool, epoch uint64, now time.Time,
+) map[registry.Ref]desiredRecord {
 	for ref := range trackers {
 		if _, ok := defs[ref]; !ok {
 			delete(trackers, ref)
 		}
 	}
-	out := make(map[discovery.Ref]desiredRecord, len(defs))
+	out := make(map[registry.Ref]desiredRecord, len(defs))
 	for ref, d := range defs {
 		if d.heldBack != "" {
 			continue
@@ -110,7 +110,7 @@ func computeDesired(
 		w := desiredRecord{instance: d.instance, pending: d.unresolved}
 		w.instance.Epoch = epoch
 		if draining {
-			w.instance.State = discovery.StateDraining
+			w.instance.State = registry.StateDraining
 		}
 		switch {
 		case d.unresolved:
@@ -131,11 +131,11 @@ func computeDesired(
 
 // A checkSummary is the combined result of an instance's checks.
 type checkSummary struct {
-	health          discovery.Health
-	failing, output string          // the first check with the worst status, and its output on one line
-	localOutput     string          // output with the HTTP response's body, if there is one to show
-	maxReason       int             // the size limit for a reason that includes output
-	check           discovery.Check // the definition of the failing check
+	health          registry.Health
+	failing, output string         // the first check with the worst status, and its output on one line
+	localOutput     string         // output with the HTTP response's body, if there is one to show
+	maxReason       int            // the size limit for a reason that includes output
+	check           registry.Check // the definition of the failing check
 	// unsettled is set if the failing check's last result differs from its status, so that output
 	// does not explain the status.
 	unsettled bool
@@ -148,17 +148,21 @@ type checkSummary struct {
 }
 
 func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthTracker, adopted bool, now time.Time) checkSummary {
-	v := checkSummary{health: discovery.Health{Status: discovery.StatusPassing, Checks: make(map[string]discovery.Status, len(d.checks))}}
+	v := checkSummary{
+		health: registry.Health{
+			Status: registry.StatusPassing, Checks: make(map[string]registry.Status, len(d.checks)),
+		},
+	}
 	all, failed := true, false
 	for _, id := range slices.Sorted(maps.Keys(d.checks)) {
 		st := states[probe.Key{Instance: d.instance.Ref(), Check: id}]
 		unproven := !st.Decided && !st.Status.Serving()
 
 		switch {
-		case d.checks[id].Kind == discovery.CheckTTL:
+		case d.checks[id].Kind == registry.CheckTTL:
 		case t.passedOnce && (st.At.IsZero() || unproven):
 			// A new or changed check has no effect until it has passed, or has failed often enough.
-			st.Status = cmp.Or(t.status, discovery.StatusPassing)
+			st.Status = cmp.Or(t.status, registry.StatusPassing)
 			st.Provisional = slices.Contains(t.provisional, id) || t.failsProvisionally
 		case (t.passedOnce || adopted) && unproven:
 			st.Provisional = true // after a restart or reload, the check has not failed often enough yet
@@ -166,13 +170,13 @@ func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthT
 		if st.Provisional || (st.TimedOut && st.Status.Serving()) {
 			v.health.Provisional = append(v.health.Provisional, id)
 		}
-		st.Status = cmp.Or(st.Status, discovery.StatusCritical)
-		if discovery.Worst(v.health.Status, st.Status) != v.health.Status {
+		st.Status = cmp.Or(st.Status, registry.StatusCritical)
+		if registry.Worst(v.health.Status, st.Status) != v.health.Status {
 			v.describeFailure(id, d.checks[id], st)
 		}
-		v.health.Checks[id], v.health.Status = st.Status, discovery.Worst(v.health.Status, st.Status)
+		v.health.Checks[id], v.health.Status = st.Status, registry.Worst(v.health.Status, st.Status)
 		all, failed = all && st.Decided, failed || st.Decided && !st.Status.Serving()
-		if d.checks[id].Kind == discovery.CheckTTL {
+		if d.checks[id].Kind == registry.CheckTTL {
 			v.addReport(id, d.checks[id], st)
 		} else {
 			v.addTiming(id, d.checks[id])
@@ -186,8 +190,8 @@ func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthT
 }
 
 // addTiming records how long a probing check may need to fail, if that is longer than by default.
-func (v *checkSummary) addTiming(id string, c discovery.Check) {
-	const usual = discovery.DefaultCheckInterval*discovery.DefaultFall + discovery.DefaultCheckTimeout
+func (v *checkSummary) addTiming(id string, c registry.Check) {
+	const usual = registry.DefaultCheckInterval*registry.DefaultFall + registry.DefaultCheckTimeout
 
 	c.Normalize()
 	seconds := math.Ceil(c.Interval.Seconds()*float64(c.Fall) + c.Timeout.Seconds())
@@ -215,22 +219,22 @@ func (t *healthTracker) apply(w *desiredRecord, v checkSummary, adopted bool, no
 	}
 	open := t.passedOnce || t.wasHealthy || adopted
 	w.undecided = !t.passedOnce && adopted
-	w.pending = w.undecided && w.instance.State != discovery.StateDraining
+	w.pending = w.undecided && w.instance.State != registry.StateDraining
 	w.failed = v.decided && !h.Status.Serving()
 	if !open {
 		// The instance has never received traffic, so it stays in the starting state even during a
 		// drain.
-		w.instance.State = discovery.StateStarting
+		w.instance.State = registry.StateStarting
 		reason = startingReason(v.failing, v.output, len(h.Checks) > 1)
 		if v.localOutput != "" {
 			w.localReason = startingReason(v.failing, v.localOutput, len(h.Checks) > 1)
 		}
-		v.maxReason = max(v.maxReason, len(startingPrefix)+discovery.MaxReason)
+		v.maxReason = max(v.maxReason, len(startingPrefix)+registry.MaxReason)
 	} else if v.failing != "" {
 		reason = v.failing + ": " + v.output
 	}
 	if t.passedOnce && t.status != h.Status {
-		if t.status != discovery.StatusUnknown {
+		if t.status != registry.StatusUnknown {
 			t.transitions++
 		}
 		t.status, t.since = h.Status, now
@@ -254,14 +258,14 @@ func (w desiredRecord) overAdopted(h storedRecord, rebooted bool) desiredRecord 
 	switch {
 	case rebooted && !w.unprobed:
 		w.pending = false // the stored health is probably that of a program that no longer runs
-	case w.instance.State == discovery.StateDraining, h.state == discovery.StateDraining && !w.probing:
+	case w.instance.State == registry.StateDraining, h.state == registry.StateDraining && !w.probing:
 		w.pending, w.health = false, cmp.Or(h.health, w.health)
 	}
 	return w
 }
 
 // startingPrefix begins the reason of a starting instance. It does not count against
-// [discovery.MaxReason], because it would leave too little room for the cause.
+// [registry.MaxReason], because it would leave too little room for the cause.
 const startingPrefix = checkreason.StartingPrefix
 
 // startingReason returns the text that explains why a starting instance does not receive traffic

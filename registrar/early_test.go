@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestCrashIsConfirmedEarlyUnlessConfiguredOtherwise(t *testing.T) {
@@ -77,8 +77,12 @@ func TestProvisionalFailureAffectsOnlyTraffic(t *testing.T) {
 }
 
 func TestUndecidedChecksOfAnAdoptedInstanceFailProvisionally(t *testing.T) {
-	d := definition{checks: map[string]discovery.Check{"http": {Kind: discovery.CheckHTTP}, "tcp": {Kind: discovery.CheckTCP}}}
-	states := map[probe.Key]probe.State{{Check: "tcp"}: {Status: discovery.StatusCritical, Decided: true, Provisional: true}}
+	d := definition{
+		checks: map[string]registry.Check{"http": {Kind: registry.CheckHTTP}, "tcp": {Kind: registry.CheckTCP}},
+	}
+	states := map[probe.Key]probe.State{
+		{Check: "tcp"}: {Status: registry.StatusCritical, Decided: true, Provisional: true},
+	}
 	if got := summarizeChecks(&d, states, new(healthTracker), true, time.Now()).health.Provisional; !slices.Equal(got, []string{"http", "tcp"}) {
 		t.Errorf("got the provisional failures %q, want both checks", got)
 	}
@@ -88,9 +92,10 @@ func TestInstanceKeepsItsStartAcrossRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, cfg, began := newFake(), probedWeb(t, filepath.Join(t.TempDir(), "lease"), "interval: 10s"), time.Now().UnixMilli()
 		for range 2 {
-			r, err := Open(t.Context(), cfg, Options{Store: f, Probe: func(context.Context, discovery.Check) probe.Result {
-				return probe.Result{Status: discovery.StatusPassing}
-			}})
+			r, err := Open(t.Context(), cfg,
+				Options{Store: f, Probe: func(context.Context, registry.Check) probe.Result {
+					return probe.Result{Status: registry.StatusPassing}
+				}})
 			noError(t, err)
 			pass(time.Minute)
 			r.Abandon()
@@ -116,12 +121,12 @@ func TestFirstTimeoutMakesAnInstanceSuspect(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var hung atomic.Bool
-			check := func(ctx context.Context, _ discovery.Check) probe.Result {
+			check := func(ctx context.Context, _ registry.Check) probe.Result {
 				if hung.Load() {
 					<-ctx.Done()
-					return probe.Result{Status: discovery.StatusCritical}
+					return probe.Result{Status: registry.StatusCritical}
 				}
-				return probe.Result{Status: discovery.StatusPassing}
+				return probe.Result{Status: registry.StatusPassing}
 			}
 			f := newFake()
 			options := Options{Store: f, Probe: check, NoEarlyDetection: c.off}
@@ -145,11 +150,11 @@ func TestFirstTimeoutMakesAnInstanceSuspect(t *testing.T) {
 func TestFallAppliesRightAfterAReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, c := newFake(), &checks{}
-		c.set(webAddr, discovery.StatusPassing)
+		c.set(webAddr, registry.StatusPassing)
 		r := start(t, f, c, probedWeb(t, "", "interval: 10s, fall: 5"))
 		eventually(t, f, shown("web PASSING"), 2*time.Second)
 
-		c.set(webAddr, discovery.StatusCritical)
+		c.set(webAddr, registry.StatusCritical)
 		noError(t, r.Reload(probedWeb(t, "", "interval: 10s, fall: 10")))
 		throughout(t, f, shown("web PASSING"), 80*time.Second)
 		eventually(t, f, shown("web CRITICAL"), 20*time.Second)

@@ -1,6 +1,6 @@
 package registrar
 
-import "github.com/musterhq/muster/discovery"
+import "github.com/musterhq/muster/internal/registry"
 
 // keepEpochs leaves the epoch of an earlier process in the records that need no other change.
 // Otherwise a restart of all agents would rewrite the whole registry, and send it to all followers.
@@ -8,7 +8,7 @@ import "github.com/musterhq/muster/discovery"
 // One record still gets this process's epoch. It tells a running predecessor, or the original of a
 // cloned host, that its lease was adopted. Only `muster agent` keeps epochs, because its host record
 // tells the leader which process holds the lease.
-func (a *agent) keepEpochs(desired map[discovery.Ref]desiredRecord) {
+func (a *agent) keepEpochs(desired map[registry.Ref]desiredRecord) {
 	if !a.keepLease || !a.inherited {
 		return
 	}

@@ -13,7 +13,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -30,7 +30,7 @@ type fake struct {
 	nextID   int64
 	leases   map[int64]time.Time // expiry times
 	ttl      map[int64]time.Duration
-	recs     map[discovery.Ref]discovery.Record
+	recs     map[registry.Ref]registry.Record
 	down     bool
 	members  []string
 	writes   int // number of write transactions
@@ -40,7 +40,10 @@ type fake struct {
 }
 
 func newFake() *fake {
-	return &fake{leases: map[int64]time.Time{}, ttl: map[int64]time.Duration{}, recs: map[discovery.Ref]discovery.Record{}, nextID: 100}
+	return &fake{
+		leases: map[int64]time.Time{}, ttl: map[int64]time.Duration{},
+		recs: map[registry.Ref]registry.Record{}, nextID: 100,
+	}
 }
 
 // enter takes the lock, expires leases, and returns an error if the store is down.
@@ -123,7 +126,7 @@ func (f *fake) Revoke(ctx context.Context, id int64) error {
 	return nil
 }
 
-func (f *fake) Register(_ context.Context, lease int64, regs ...discovery.Registration) error {
+func (f *fake) Register(_ context.Context, lease int64, regs ...registry.Registration) error {
 	if err := f.enter(); err != nil {
 		return err
 	}
@@ -135,10 +138,11 @@ func (f *fake) Register(_ context.Context, lease int64, regs ...discovery.Regist
 	for _, reg := range regs {
 		ref := reg.Instance.Ref()
 		if old, ok := f.recs[ref]; ok && old.Lease != lease {
-			c := &discovery.ConflictError{Ref: ref, Owner: old.Instance.Owner}
+			c := &registry.ConflictError{Ref: ref, Owner: old.Instance.Owner}
 			if c.Owner == reg.Instance.Owner {
 				c.Superseded = old.Instance.Epoch > reg.Instance.Epoch
-				c.Serving = !c.Superseded && reg.Instance.State == discovery.StateStarting && old.Instance.State != discovery.StateStarting
+				c.Serving = !c.Superseded && reg.Instance.State == registry.StateStarting &&
+					old.Instance.State != registry.StateStarting
 			}
 			if c.Owner != reg.Instance.Owner || c.Superseded || c.Serving {
 				errs = append(errs, c)
@@ -146,7 +150,7 @@ func (f *fake) Register(_ context.Context, lease int64, regs ...discovery.Regist
 			}
 		}
 		f.rev++
-		rec := discovery.Record{Ref: ref, Instance: reg.Instance, Rev: f.rev, Lease: lease}
+		rec := registry.Record{Ref: ref, Instance: reg.Instance, Rev: f.rev, Lease: lease}
 		if reg.Health != nil {
 			h := *reg.Health
 			rec.Health, rec.HealthLease = &h, lease
@@ -159,14 +163,14 @@ func (f *fake) Register(_ context.Context, lease int64, regs ...discovery.Regist
 	return errors.Join(errs...)
 }
 
-func (f *fake) SetHealth(_ context.Context, lease int64, health map[discovery.Ref]discovery.Health) error {
+func (f *fake) SetHealth(_ context.Context, lease int64, health map[registry.Ref]registry.Health) error {
 	if err := f.enter(); err != nil {
 		return err
 	}
 	defer f.mu.Unlock()
 	for ref := range health {
 		if f.recs[ref].Lease != lease {
-			return discovery.ErrNotHeld
+			return registry.ErrNotHeld
 		}
 	}
 	f.writes++
@@ -179,7 +183,7 @@ func (f *fake) SetHealth(_ context.Context, lease int64, health map[discovery.Re
 	return nil
 }
 
-func (f *fake) Deregister(_ context.Context, lease int64, refs ...discovery.Ref) error {
+func (f *fake) Deregister(_ context.Context, lease int64, refs ...registry.Ref) error {
 	if err := f.enter(); err != nil {
 		return err
 	}
@@ -193,12 +197,12 @@ func (f *fake) Deregister(_ context.Context, lease int64, refs ...discovery.Ref)
 	return nil
 }
 
-func (f *fake) Fetch(_ context.Context, refs ...discovery.Ref) (map[discovery.Ref]discovery.Record, error) {
+func (f *fake) Fetch(_ context.Context, refs ...registry.Ref) (map[registry.Ref]registry.Record, error) {
 	if err := f.enter(); err != nil {
 		return nil, err
 	}
 	defer f.mu.Unlock()
-	out := map[discovery.Ref]discovery.Record{}
+	out := map[registry.Ref]registry.Record{}
 	for _, ref := range refs {
 		if rec, ok := f.recs[ref]; ok {
 			out[ref] = rec
@@ -231,13 +235,13 @@ func (f *fake) view() string {
 		if at, ok := f.leases[rec.Lease]; rec.Lease != 0 && (!ok || !at.After(time.Now())) {
 			continue
 		}
-		out = append(out, fmt.Sprintf("%s %v", ref, discovery.Effective(&rec.Instance, rec.Health, nil, false)))
+		out = append(out, fmt.Sprintf("%s %v", ref, registry.Effective(&rec.Instance, rec.Health, nil, false)))
 	}
 	slices.Sort(out)
 	return fmt.Sprint(out)
 }
 
-func (f *fake) snapshot() map[discovery.Ref]discovery.Record {
+func (f *fake) snapshot() map[registry.Ref]registry.Record {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return maps.Clone(f.recs)

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -51,8 +51,8 @@ func (s *strictStore) History() (id string) {
 
 // admit returns the error with which the store rejects a request for the given records and lease.
 // It returns nil if the store accepts the request.
-func (s *strictStore) admit(put bool, lease int64, refs ...discovery.Ref) error {
-	var attached []discovery.Ref
+func (s *strictStore) admit(put bool, lease int64, refs ...registry.Ref) error {
+	var attached []registry.Ref
 	for ref, rec := range s.snapshot() {
 		if lease != 0 && rec.Lease == lease {
 			attached = append(attached, ref)
@@ -107,8 +107,8 @@ func (s *strictStore) Revoke(ctx context.Context, lease int64) error {
 	return s.fake.Revoke(ctx, lease)
 }
 
-func (s *strictStore) Register(ctx context.Context, lease int64, regs ...discovery.Registration) error {
-	var refs []discovery.Ref
+func (s *strictStore) Register(ctx context.Context, lease int64, regs ...registry.Registration) error {
+	var refs []registry.Ref
 	for _, reg := range regs {
 		refs = append(refs, reg.Instance.Ref())
 	}
@@ -118,21 +118,21 @@ func (s *strictStore) Register(ctx context.Context, lease int64, regs ...discove
 	return s.fake.Register(ctx, lease, regs...)
 }
 
-func (s *strictStore) SetHealth(ctx context.Context, lease int64, health map[discovery.Ref]discovery.Health) error {
+func (s *strictStore) SetHealth(ctx context.Context, lease int64, health map[registry.Ref]registry.Health) error {
 	if err := s.admit(true, lease, sortedRefs(health)...); err != nil {
 		return err
 	}
 	return s.fake.SetHealth(ctx, lease, health)
 }
 
-func (s *strictStore) Deregister(ctx context.Context, lease int64, refs ...discovery.Ref) error {
+func (s *strictStore) Deregister(ctx context.Context, lease int64, refs ...registry.Ref) error {
 	if err := s.admit(false, 0, refs...); err != nil {
 		return err
 	}
 	return s.fake.Deregister(ctx, lease, refs...)
 }
 
-func (s *strictStore) Fetch(ctx context.Context, refs ...discovery.Ref) (map[discovery.Ref]discovery.Record, error) {
+func (s *strictStore) Fetch(ctx context.Context, refs ...registry.Ref) (map[registry.Ref]registry.Record, error) {
 	if err := s.admit(false, 0, refs...); err != nil {
 		return nil, err
 	}

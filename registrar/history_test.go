@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const webAddr = "10.0.0.1:8080"
@@ -23,7 +23,7 @@ func TestFailuresAddUpAcrossCrashes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, c, file := newFake(), &checks{}, leasePath(t)
 		cfg := probedWeb(t, file, "interval: 10s, fall: 3")
-		c.set(webAddr, discovery.StatusPassing)
+		c.set(webAddr, registry.StatusPassing)
 		r := start(t, f, c, cfg)
 		eventually(t, f, shown("web PASSING"), 2*time.Second)
 		if _, err := os.Stat(file + reportsSuffix); err == nil {
@@ -31,7 +31,7 @@ func TestFailuresAddUpAcrossCrashes(t *testing.T) {
 		}
 		r.Abandon()
 
-		c.set(webAddr, discovery.StatusCritical)
+		c.set(webAddr, registry.StatusCritical)
 		for range 6 { // each process probes at once, but failures count only an interval apart
 			r = start(t, f, c, cfg)
 			throughout(t, f, shown("web PASSING"), 3*time.Second)
@@ -46,16 +46,16 @@ func TestRebootedInstanceGetsNoTrafficUntilItsCheckPasses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, c, file := newStrictStore(), &checks{}, leasePath(t)
 		cfg := probedWeb(t, file, "interval: 10s")
-		c.set(webAddr, discovery.StatusPassing)
+		c.set(webAddr, registry.StatusPassing)
 		r := start(t, s.fake, c, cfg)
 		eventually(t, s.fake, shown("web PASSING"), 2*time.Second)
 		r.Abandon()
 
 		reboot(t, file)
-		c.set(webAddr, discovery.StatusCritical) // the program is warming up
+		c.set(webAddr, registry.StatusCritical) // the program is warming up
 		r = start(t, s.fake, c, cfg)
 		eventually(t, s.fake, shown("web CRITICAL"), time.Second)
-		c.set(webAddr, discovery.StatusPassing)
+		c.set(webAddr, registry.StatusPassing)
 		eventually(t, s.fake, shown("web PASSING"), 10*time.Second)
 		r.Abandon()
 
@@ -71,12 +71,12 @@ func TestDampingOutlastsARestartAndAReload(t *testing.T) {
 		const damped = "interval: 1s, rise: 1, fall: 1, damp: 5m"
 		r := start(t, f, c, probedWeb(t, file, damped))
 		for range 3 {
-			for _, s := range []discovery.Status{discovery.StatusPassing, discovery.StatusCritical} {
+			for _, s := range []registry.Status{registry.StatusPassing, registry.StatusCritical} {
 				c.set(webAddr, s)
 				pass(3 * time.Second)
 			}
 		}
-		c.set(webAddr, discovery.StatusPassing)
+		c.set(webAddr, registry.StatusPassing)
 		healed := time.Now().Add(5 * time.Minute)
 		pass(time.Minute)
 

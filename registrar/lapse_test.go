@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/removal"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 )
 
@@ -27,14 +27,14 @@ func TestOnlyALapsedInstanceIsRemovedAsFailed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				member, probes := membertest.Open(t), new(checks)
-				probes.set("10.0.0.1:80", discovery.StatusPassing)
+				probes.set("10.0.0.1:80", registry.StatusPassing)
 				r, err := Open(t.Context(), config(t, host+web), Options{Store: NewStore(member.Client(t)), Probe: probes.probe})
 				if err != nil {
 					t.Fatal(err)
 				}
 				defer r.Close(context.WithoutCancel(t.Context()))
 				pass(5 * time.Second)
-				probes.set("10.0.0.1:80", discovery.StatusCritical)
+				probes.set("10.0.0.1:80", registry.StatusCritical)
 				pass(c.failsFor)
 				if err := r.Reload(config(t, host+"services: []")); err != nil {
 					t.Fatal(err)
@@ -43,7 +43,7 @@ func TestOnlyALapsedInstanceIsRemovedAsFailed(t *testing.T) {
 				var got []removal.Cause
 				store := member.View().KV
 				err = store.Events(2, store.Rev(), func(e mvcc.Event) bool {
-					if kind, _, _ := discovery.ParseKey(string(e.KV.Key())); e.Delete && kind == discovery.KindInstance {
+					if kind, _, _ := registry.ParseKey(string(e.KV.Key())); e.Delete && kind == registry.KindInstance {
 						got = append(got, removal.OfOrigin(e.KV.Origin()))
 					}
 					return true

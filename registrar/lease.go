@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/internal/protocol/pulse"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -28,7 +28,7 @@ var (
 // formerLease is a lease that the agent has replaced and has yet to clean up.
 type formerLease struct {
 	id   int64
-	refs []discovery.Ref // the instances known to be attached to the lease
+	refs []registry.Ref // the instances known to be attached to the lease
 	// revoke says whether to revoke the lease. It is false if the cluster was restored or replaced
 	// after the lease was granted, because the lease ID may now belong to another client.
 	revoke bool
@@ -109,7 +109,7 @@ func (a *agent) grant(ctx context.Context, now func() time.Time) error {
 	}
 	a.lease, a.grantedTTL, a.history, a.inherited = l.ID, l.TTL, a.storeHistory(), false
 	a.leaseKey, a.audit, a.readRev = a.currentKey(), pulse.Audit{}, 0
-	a.stored, a.synced = map[discovery.Ref]storedRecord{}, false
+	a.stored, a.synced = map[registry.Ref]storedRecord{}, false
 	if !a.spare { // otherwise the previous process's lease may still be reclaimed
 		a.file.unverified = nil
 	}
@@ -140,9 +140,10 @@ func (a *agent) keysOf(ctx context.Context, lease int64) (keys []string, err err
 }
 
 // refsOf returns the instances to which the given instance keys and health keys belong.
-func refsOf(keys []string) (refs []discovery.Ref) {
+func refsOf(keys []string) (refs []registry.Ref) {
 	for _, k := range keys {
-		if kind, ref, err := discovery.ParseKey(k); err == nil && (kind == discovery.KindInstance || kind == discovery.KindHealth) {
+		if kind, ref, err := registry.ParseKey(k); err == nil &&
+			(kind == registry.KindInstance || kind == registry.KindHealth) {
 			refs = append(refs, ref)
 		}
 	}
@@ -181,7 +182,7 @@ func (a *agent) verify(ctx context.Context) error {
 }
 
 // dropLease forgets the lease, so that ensureLease grants a new one.
-func (a *agent) dropLease() { a.lease, a.stored = 0, map[discovery.Ref]storedRecord{} }
+func (a *agent) dropLease() { a.lease, a.stored = 0, map[registry.Ref]storedRecord{} }
 
 // hasOldTTL reports whether the lease was adopted from a process with another TTL setting.
 func (a *agent) hasOldTTL() bool { return a.inherited && (a.grantedTTL-a.ttl).Abs() >= time.Second }
@@ -199,7 +200,7 @@ func (a *agent) currentKey() string {
 // replaceLease obtains a new lease. It moves only those instances to the new lease whose desired
 // state is not known yet. The method reconcile moves the others later. If the grant fails, the
 // agent keeps the old lease.
-func (a *agent) replaceLease(ctx context.Context, desired map[discovery.Ref]desiredRecord, now func() time.Time) error {
+func (a *agent) replaceLease(ctx context.Context, desired map[registry.Ref]desiredRecord, now func() time.Time) error {
 	old, stored := a.lease, a.stored
 	if err := a.grant(ctx, now); err != nil {
 		return err
@@ -208,14 +209,14 @@ func (a *agent) replaceLease(ctx context.Context, desired map[discovery.Ref]desi
 	a.stranded = append(a.stranded, old)
 	a.save()
 	for _, ref := range a.former.refs {
-		in, err := discovery.DecodeInstance(ref, []byte(stored[ref].encoded))
+		in, err := registry.DecodeInstance(ref, []byte(stored[ref].encoded))
 		if err != nil || !desired[ref].pending {
 			continue
 		}
 		err = a.call(ctx, func(ctx context.Context) error {
-			return a.store.Register(ctx, a.lease, discovery.Registration{Instance: in, Health: stored[ref].health})
+			return a.store.Register(ctx, a.lease, registry.Registration{Instance: in, Health: stored[ref].health})
 		})
-		if _, err = discovery.Conflicts(err); err != nil && !isRejection(err) {
+		if _, err = registry.Conflicts(err); err != nil && !isRejection(err) {
 			return err
 		}
 	}
@@ -224,7 +225,7 @@ func (a *agent) replaceLease(ctx context.Context, desired map[discovery.Ref]desi
 
 // retireFormer removes the instances that are attached to the replaced lease and are no longer
 // desired. On error they are left to expire.
-func (a *agent) retireFormer(ctx context.Context, desired map[discovery.Ref]desiredRecord) {
+func (a *agent) retireFormer(ctx context.Context, desired map[registry.Ref]desiredRecord) {
 	former := a.former
 	a.former = (formerLease{})
 	if former.id == 0 || former.id == a.lease {
@@ -232,7 +233,10 @@ func (a *agent) retireFormer(ctx context.Context, desired map[discovery.Ref]desi
 	}
 	if former.revoke {
 		// Deregister first, because a revocation alone would look like a crash.
-		removed := slices.DeleteFunc(slices.Clone(former.refs), func(ref discovery.Ref) bool { _, wanted := desired[ref]; return wanted })
+		removed := slices.DeleteFunc(slices.Clone(former.refs), func(ref registry.Ref) bool {
+			_, wanted := desired[ref]
+			return wanted
+		})
 		if len(removed) > 0 {
 			_ = a.callBatch(ctx, len(removed), func(ctx context.Context) error { return a.store.Deregister(ctx, former.id, removed...) })
 		}
@@ -241,7 +245,7 @@ func (a *agent) retireFormer(ctx context.Context, desired map[discovery.Ref]desi
 		return
 	}
 	keys, _ := a.keysOf(ctx, former.id)
-	unwanted := map[discovery.Ref]bool{}
+	unwanted := map[registry.Ref]bool{}
 	for _, ref := range slices.Concat(former.refs, refsOf(keys)) {
 		if _, wanted := desired[ref]; !wanted {
 			unwanted[ref] = true

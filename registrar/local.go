@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // Service is the registrar's view of a local service, whether or not it has been stored yet.
@@ -14,7 +14,7 @@ type Service struct {
 	Source string
 	// Instance is the service's registry record. Its addresses are empty until this host's address
 	// is known. It must not be modified.
-	Instance discovery.Instance
+	Instance registry.Instance
 	// Checks are in the order of ServiceConfig.Checks.
 	Checks []ServiceCheck
 	// Lapsed reports that the instance was deregistered because a check stayed critical for
@@ -28,22 +28,22 @@ type Service struct {
 
 // ServiceCheck is a check and its state.
 type ServiceCheck struct {
-	Check discovery.Check
+	Check registry.Check
 	State probe.State
 }
 
 // Status returns StatusDraining if the service is draining, and otherwise the worst status of its
 // checks. It returns StatusCritical while [Registrar.HoldBack] keeps the service unregistered.
-func (s *Service) Status() discovery.Status {
-	if s.Instance.State == discovery.StateDraining {
-		return discovery.StatusDraining
+func (s *Service) Status() registry.Status {
+	if s.Instance.State == registry.StateDraining {
+		return registry.StatusDraining
 	}
 	if s.heldBack {
-		return discovery.StatusCritical
+		return registry.StatusCritical
 	}
-	worst := discovery.StatusPassing
+	worst := registry.StatusPassing
 	for _, c := range s.Checks {
-		worst = discovery.Worst(worst, c.State.Status)
+		worst = registry.Worst(worst, c.State.Status)
 	}
 	return worst
 }
@@ -66,12 +66,12 @@ func (r *Registrar) Services() []Service {
 }
 
 // inherit gives the undecided ttl checks their statuses in stored, which may be nil.
-func (s *Service) inherit(stored *discovery.Health) {
+func (s *Service) inherit(stored *registry.Health) {
 	if stored == nil {
 		return
 	}
 	for i, c := range s.Checks {
-		if status, ok := stored.Checks[c.Check.ID]; ok && c.Check.Kind == discovery.CheckTTL && !c.State.Decided {
+		if status, ok := stored.Checks[c.Check.ID]; ok && c.Check.Kind == registry.CheckTTL && !c.State.Decided {
 			s.Checks[i].State.Status = status
 		}
 	}
@@ -89,7 +89,7 @@ func (r *Registrar) service(d definition) Service {
 	for _, id := range d.order {
 		state, runs := r.runner.State(probe.Key{Instance: d.instance.Ref(), Check: id})
 		if !runs {
-			state.Status = discovery.StatusCritical
+			state.Status = registry.StatusCritical
 		}
 		s.Checks = append(s.Checks, ServiceCheck{d.checks[id], state})
 		s.Lapsed = s.Lapsed || d.lapsed(id, state, time.Now())
@@ -98,9 +98,9 @@ func (r *Registrar) service(d definition) Service {
 }
 
 // Provide installs the probe for a kind of check that the registrar cannot run itself:
-// discovery.CheckContainer, or discovery.CheckAlias for services on other hosts. A probe for
-// discovery.CheckTCP runs after the registrar's own has passed, and can still fail the check.
-func (r *Registrar) Provide(kind discovery.CheckKind, fn func(context.Context, discovery.Check) probe.Result) {
+// registry.CheckContainer, or registry.CheckAlias for services on other hosts. A probe for
+// registry.CheckTCP runs after the registrar's own has passed, and can still fail the check.
+func (r *Registrar) Provide(kind registry.CheckKind, fn func(context.Context, registry.Check) probe.Result) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.provided[kind] = fn
@@ -108,7 +108,7 @@ func (r *Registrar) Provide(kind discovery.CheckKind, fn func(context.Context, d
 
 // Recheck probes the instances' container checks and their unhealthy checks now, without waiting
 // for the results. Call it when a probe that was installed with Provide has a new result.
-func (r *Registrar) Recheck(instances ...discovery.Ref) {
+func (r *Registrar) Recheck(instances ...registry.Ref) {
 	defs := r.definitions()
 	for _, ref := range instances {
 		for id := range defs[ref].checks {
@@ -117,7 +117,7 @@ func (r *Registrar) Recheck(instances ...discovery.Ref) {
 	}
 }
 
-type probeFunc = func(context.Context, discovery.Check) probe.Result
+type probeFunc = func(context.Context, registry.Check) probe.Result
 
 // withLocalProbes returns a probe that runs alias and container checks itself, and passes all other
 // checks to the network probe.
@@ -125,17 +125,17 @@ func (r *Registrar) withLocalProbes(network probeFunc) probeFunc {
 	if network == nil {
 		network = new(probe.Prober).Probe
 	}
-	return func(ctx context.Context, c discovery.Check) probe.Result {
+	return func(ctx context.Context, c registry.Check) probe.Result {
 		switch c.Kind {
-		case discovery.CheckAlias:
+		case registry.CheckAlias:
 			return r.probeAlias(ctx, c)
-		case discovery.CheckContainer:
+		case registry.CheckContainer:
 			res, _ := r.runProvided(ctx, c, "container checks require an agent that was started with --docker")
 			return res
 		}
 		res := network(ctx, c)
-		if c.Kind == discovery.CheckTCP && res.Status == discovery.StatusPassing {
-			if second, provided := r.runProvided(ctx, c, ""); provided && second.Status != discovery.StatusPassing {
+		if c.Kind == registry.CheckTCP && res.Status == registry.StatusPassing {
+			if second, provided := r.runProvided(ctx, c, ""); provided && second.Status != registry.StatusPassing {
 				return second
 			}
 		}
@@ -144,12 +144,14 @@ func (r *Registrar) withLocalProbes(network probeFunc) probeFunc {
 }
 
 // runProvided runs the probe installed by Provide. If there is none, the check fails.
-func (r *Registrar) runProvided(ctx context.Context, c discovery.Check, missing string) (_ probe.Result, provided bool) {
+func (r *Registrar) runProvided(ctx context.Context, c registry.Check, missing string) (_ probe.Result, provided bool) {
 	r.mu.Lock()
 	fn := r.mu.provided[c.Kind]
 	r.mu.Unlock()
 	if fn != nil {
 		return fn(ctx, c), true
 	}
-	return probe.Result{Status: discovery.StatusCritical, Output: missing, Undecided: time.Since(r.opened) < sourceGrace}, false
+	return probe.Result{
+		Status: registry.StatusCritical, Output: missing, Undecided: time.Since(r.opened) < sourceGrace,
+	}, false
 }

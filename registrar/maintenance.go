@@ -3,12 +3,12 @@ package registrar
 import (
 	"maps"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // SetMaintenance keeps the given instances out of traffic, whichever source defines them. The map's
 // values are the reasons that Consul's API shows. Each call replaces the earlier instances.
-func (r *Registrar) SetMaintenance(reasons map[discovery.Ref]string) error {
+func (r *Registrar) SetMaintenance(reasons map[registry.Ref]string) error {
 	r.defining.Lock()
 	defer r.defining.Unlock()
 	if maps.Equal(r.defining.maintenance, reasons) {

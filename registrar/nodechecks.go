@@ -11,10 +11,10 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // NodeCheckConfig describes a check of the host itself. Its status counts for each of the host's
@@ -34,7 +34,7 @@ type NodeCheck struct {
 	NodeCheckConfig
 	// Source is the name given to SetNodeChecks.
 	Source string
-	Kind   discovery.CheckKind
+	Kind   registry.CheckKind
 	// Key names the check for [Registrar.Report].
 	Key   probe.Key
 	State probe.State
@@ -61,7 +61,10 @@ func (d *nodeDefinition) key() probe.Key {
 // service returns a service whose only check is c.
 func (c NodeCheckConfig) service() ServiceConfig {
 	c.Check.ID = "result"
-	return ServiceConfig{Foreign: true, NS: discovery.DefaultNamespace, Name: "host", ID: "host", Checks: []CheckConfig{c.Check}, Trust: c.Trust}
+	return ServiceConfig{
+		Foreign: true, NS: registry.DefaultNamespace, Name: "host",
+		ID: "host", Checks: []CheckConfig{c.Check}, Trust: c.Trust,
+	}
 }
 
 // SetNodeChecks replaces the node checks of a source. If any check is rejected, nothing changes.
@@ -129,10 +132,12 @@ func (r *Registrar) defineNodeCheck(source string, c NodeCheckConfig) (nodeDefin
 		d, err = r.defineService(&cfg, source, s)
 	}
 	if err != nil {
-		return nodeDefinition{}, invalid("node check %q: %w", probe.Clip(redact.Text(c.ID), discovery.MaxText), err)
+		return nodeDefinition{}, invalid("node check %q: %w", probe.Clip(redact.Text(c.ID), registry.MaxText), err)
 	}
 	// The target does not depend on the host's address, because the service has no ports.
-	d.instance.NS, d.instance.Svc, d.instance.ID, d.unresolved = nodeNamespace, "check", discovery.LocalID(cfg.Node.Name, c.ID), false
+	d.instance.NS, d.instance.Svc, d.instance.ID, d.unresolved = nodeNamespace, "check", registry.LocalID(
+		cfg.Node.Name, c.ID,
+	), false
 	return nodeDefinition{d, c}, nil
 }
 
@@ -142,8 +147,8 @@ func (c NodeCheckConfig) validate() error {
 		return errors.New("name: a check name is required")
 	case c.ID == "serfHealth" || c.ID == "_node_maintenance":
 		return errors.New("id: the ID is that of a built-in check: choose another one")
-	case max(len(c.ID), len(c.Name)) > discovery.MaxText:
-		return fmt.Errorf("the ID or the name is too long: use at most %d bytes", discovery.MaxText)
+	case max(len(c.ID), len(c.Name)) > registry.MaxText:
+		return fmt.Errorf("the ID or the name is too long: use at most %d bytes", registry.MaxText)
 	case !utf8.ValidString(c.ID) || strings.ContainsFunc(c.ID, unicode.IsControl):
 		return errors.New("id: the ID has unprintable characters: remove them")
 	case redact.Text(c.ID) != c.ID:
@@ -162,7 +167,7 @@ func (r *Registrar) nodeDefinitions() map[string]nodeDefinition {
 }
 
 // withNodeChecks returns defs plus the definitions of the node checks.
-func withNodeChecks(defs map[discovery.Ref]definition, checks map[string]nodeDefinition) map[discovery.Ref]definition {
+func withNodeChecks(defs map[registry.Ref]definition, checks map[string]nodeDefinition) map[registry.Ref]definition {
 	if len(checks) == 0 {
 		return defs
 	}
@@ -179,7 +184,7 @@ func (r *Registrar) NodeChecks() (checks []NodeCheck) {
 	for _, id := range slices.Sorted(maps.Keys(defs)) {
 		d := defs[id]
 		state, _ := r.runner.State(d.key())
-		state.Status = discovery.Worst(state.Status)
+		state.Status = registry.Worst(state.Status)
 		checks = append(checks, NodeCheck{d.config, d.source(), d.checks[d.key().Check].Kind, d.key(), state})
 	}
 	return checks
@@ -189,11 +194,11 @@ func (r *Registrar) NodeChecks() (checks []NodeCheck) {
 // instance's stored record, or nil. If keep is set, node checks that only the stored record has
 // remain.
 func (w *desiredRecord) addNodeChecks(checks []NodeCheck, stored *storedRecord, keep bool) {
-	var before map[string]discovery.Status
+	var before map[string]registry.Status
 	if stored != nil && stored.health != nil {
 		before = stored.health.Checks
 	}
-	statuses, since := map[string]discovery.Status{}, int64(0)
+	statuses, since := map[string]registry.Status{}, int64(0)
 	for key, status := range before {
 		if keep && isNodeCheck(key) {
 			statuses[key] = status
@@ -203,7 +208,7 @@ func (w *desiredRecord) addNodeChecks(checks []NodeCheck, stored *storedRecord, 
 		key := hostrecord.NodeCheckPrefix + c.ID
 		status, known := before[key]
 		switch {
-		case c.State.Decided || c.Kind == discovery.CheckTTL:
+		case c.State.Decided || c.Kind == registry.CheckTTL:
 			status = c.State.Status
 			w.failed = w.failed || !status.Serving()
 		case known: // a restart must not move instances into or out of traffic
@@ -219,13 +224,13 @@ func (w *desiredRecord) addNodeChecks(checks []NodeCheck, stored *storedRecord, 
 
 // amend applies the node checks to the stored record h, which the pending record w otherwise leaves
 // unchanged. A record can be pending for as long as the TTL of one of its checks.
-func (w desiredRecord) amend(ref discovery.Ref, checks []NodeCheck, h storedRecord, keep bool) desiredRecord {
+func (w desiredRecord) amend(ref registry.Ref, checks []NodeCheck, h storedRecord, keep bool) desiredRecord {
 	next := desiredRecord{health: h.health}
 	next.addNodeChecks(checks, &h, keep)
 	if next.health.SameStatus(h.health) {
 		return w
 	}
-	in, err := discovery.DecodeInstance(ref, []byte(h.encoded))
+	in, err := registry.DecodeInstance(ref, []byte(h.encoded))
 	if err == nil {
 		w.instance, w.health, w.amended = in, next.health, true
 	}
@@ -236,8 +241,8 @@ func isNodeCheck(key string) bool { return strings.HasPrefix(key, hostrecord.Nod
 
 // withNodeStatuses returns own, which may be nil, with its node checks replaced by the given ones.
 // The argument since is the time of their last change, in Unix milliseconds.
-func withNodeStatuses(own *discovery.Health, statuses map[string]discovery.Status, since int64) *discovery.Health {
-	var h discovery.Health
+func withNodeStatuses(own *registry.Health, statuses map[string]registry.Status, since int64) *registry.Health {
+	var h registry.Health
 	if own != nil {
 		h = *own
 	}
@@ -249,21 +254,21 @@ func withNodeStatuses(own *discovery.Health, statuses map[string]discovery.Statu
 		return own
 	}
 	checks := maps.Clone(statuses)
-	h.Status = discovery.StatusPassing
+	h.Status = registry.StatusPassing
 	for key, status := range h.Checks {
 		if !isNodeCheck(key) {
-			checks[key], h.Status = status, discovery.Worst(h.Status, status)
+			checks[key], h.Status = status, registry.Worst(h.Status, status)
 		}
 	}
 	if len(checks) == 0 {
 		return nil
 	}
 	h.Checks = checks
-	if h.Status == discovery.StatusPassing {
+	if h.Status == registry.StatusPassing {
 		h.Reason, h.SinceUnixMS = "", max(h.SinceUnixMS, since)
 	}
 	for _, key := range slices.Sorted(maps.Keys(statuses)) {
-		if worst := discovery.Worst(h.Status, statuses[key]); worst != h.Status {
+		if worst := registry.Worst(h.Status, statuses[key]); worst != h.Status {
 			h.Status, h.SinceUnixMS = worst, since
 			h.Reason = hostrecord.NodeCheckReason(strings.TrimPrefix(key, hostrecord.NodeCheckPrefix))
 		}

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const bothCritical = "[default/db/h1-db CRITICAL default/web/h1-web CRITICAL]"
@@ -21,7 +21,7 @@ func TestProbedNodeCheckMovesTrafficOnlyByItsResults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, c, cfg := newFake(), new(checks), config(t, plainConfig)
 		cfg.Lease.File = leasePath(t)
-		c.set("10.0.0.254:1", discovery.StatusPassing)
+		c.set("10.0.0.254:1", registry.StatusPassing)
 		r := start(t, f, c, cfg)
 		eventually(t, f, bothUp, time.Second)
 		stays := func(want string) {
@@ -45,7 +45,7 @@ func TestProbedNodeCheckMovesTrafficOnlyByItsResults(t *testing.T) {
 		}
 		noError(t, r.SetNodeChecks("dir", gateway))
 		stays(bothUp)
-		c.set("10.0.0.254:1", discovery.StatusCritical)
+		c.set("10.0.0.254:1", registry.StatusCritical)
 		restart(bothUp) // fewer failures than Fall
 		eventually(t, f, bothCritical, 5*time.Second)
 		if r.Status().Ready {
@@ -84,14 +84,15 @@ func TestNodeCheckCountsWhileAnAdoptedInstanceAwaitsItsReport(t *testing.T) {
 		cfg.Lease.File = leasePath(t)
 		const up, down = "[default/web/h1-web PASSING]", "[default/web/h1-web CRITICAL]"
 		r := start(t, f, c, cfg)
-		noError(t, r.Report(probe.Key{Instance: discovery.Ref{NS: "default", Svc: "web", ID: "h1-web"}, Check: "beat"}, discovery.StatusPassing, ""))
+		noError(t, r.Report(probe.Key{Instance: registry.Ref{NS: "default", Svc: "web", ID: "h1-web"}, Check: "beat"},
+			registry.StatusPassing, ""))
 		eventually(t, f, up, 2*time.Second)
 		r.Abandon()
 		noError(t, os.Remove(cfg.Lease.File+reportsSuffix)) // as after an upgrade from a release that saved no reports
 		r = start(t, f, c, cfg)
 		noError(t, r.SetNodeChecks("dir", []NodeCheckConfig{{ID: "disk", Check: CheckConfig{TTL: time.Minute}}}))
 		eventually(t, f, down, 2*time.Second)
-		noError(t, r.Report(r.NodeChecks()[0].Key, discovery.StatusPassing, ""))
+		noError(t, r.Report(r.NodeChecks()[0].Key, registry.StatusPassing, ""))
 		eventually(t, f, up, 2*time.Second) // the instance's own check keeps its stored status
 		eventually(t, f, down, 2*time.Minute)
 		noError(t, r.SetNodeChecks("dir", nil))

@@ -3,7 +3,7 @@ package registrar
 import (
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // defaultNodeName returns the first label of the host name. In a Kubernetes pod that has its own
@@ -16,14 +16,14 @@ func defaultNodeName(host string, getenv func(string) string, readFile func(stri
 		return first
 	}
 	pod := getenv("POD_NAME")
-	if pod != "" && host == strings.TrimRight(pod[:min(len(pod), discovery.MaxLabel)], "-.") && pod != first {
-		return discovery.Label(pod)
+	if pod != "" && host == strings.TrimRight(pod[:min(len(pod), registry.MaxLabel)], "-.") && pod != first {
+		return registry.Label(pod)
 	}
 	if pod == "" && host != first && !strings.Contains(host, ".svc.") {
 		// This first line shows that the pod has its own host name. The kubelet writes a different
 		// line if the pod uses the node's host name.
 		if hosts, _ := readFile("/etc/hosts"); strings.HasPrefix(string(hosts), "# Kubernetes-managed hosts file.\n") {
-			return discovery.Label(host)
+			return registry.Label(host)
 		}
 	}
 	return first

@@ -9,14 +9,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // These tests cover store outages and registrar crashes.
 
 func TestStoreFaultsAreRepairedWithinTwoRenewals(t *testing.T) {
 	const twoRenewals = 2 * 11 * time.Second
-	web := discovery.Ref{NS: "default", Svc: "web", ID: "h1-web"}
+	web := registry.Ref{NS: "default", Svc: "web", ID: "h1-web"}
 	for _, c := range []struct {
 		name  string
 		fault func(*fake)
@@ -43,15 +43,17 @@ func TestStoreFaultsAreRepairedWithinTwoRenewals(t *testing.T) {
 		{"store emptied", func(f *fake) { clear(f.recs); clear(f.leases); f.rev = 0 }},
 		{"a stray key under the lease", func(f *fake) {
 			for id := range f.leases {
-				ref := discovery.Ref{NS: "default", Svc: "old", ID: "stray"}
-				f.recs[ref] = discovery.Record{Ref: ref, Lease: id, Rev: 1, Instance: discovery.Instance{ID: "stray", NS: "default", Svc: "old"}}
+				ref := registry.Ref{NS: "default", Svc: "old", ID: "stray"}
+				f.recs[ref] = registry.Record{
+					Ref: ref, Lease: id, Rev: 1, Instance: registry.Instance{ID: "stray", NS: "default", Svc: "old"},
+				}
 			}
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f, ch := newFake(), &checks{}
-				ch.set("10.0.0.1:8080", discovery.StatusPassing)
+				ch.set("10.0.0.1:8080", registry.StatusPassing)
 				start(t, f, ch, config(t, checkedConfig+"  - {name: db, ports: {pg: 5432}}\n"))
 				eventually(t, f, bothUp, 2*time.Second)
 				for round := range 20 {
@@ -113,11 +115,11 @@ func TestChecksRunWhileStoreIsUnreachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, c := newFake(), &checks{}
 		f.down = true
-		c.set("10.0.0.1:8080", discovery.StatusPassing)
+		c.set("10.0.0.1:8080", registry.StatusPassing)
 		r := start(t, f, c, config(t, checkedConfig))
 		pass(5 * time.Second)
 		for k, s := range r.Checks() {
-			if s.Status != discovery.StatusPassing {
+			if s.Status != registry.StatusPassing {
 				t.Fatalf("%s: %+v", k, s)
 			}
 		}
@@ -132,19 +134,19 @@ func TestAfterACrashTheLeaseIsAdopted(t *testing.T) {
 		f, c := newFake(), &checks{}
 		cfg := config(t, checkedConfig)
 		cfg.Lease.File = filepath.Join(t.TempDir(), "lease.json")
-		c.set("10.0.0.1:8080", discovery.StatusPassing)
+		c.set("10.0.0.1:8080", registry.StatusPassing)
 		first := start(t, f, c, cfg)
 		eventually(t, f, "[default/web/h1-web PASSING]", 2*time.Second)
 		if _, err := Open(t.Context(), cfg, Options{Store: f}); !errors.Is(err, ErrLeaseFile) {
 			t.Fatalf("a second registrar with the same file: got %v", err)
 		}
-		epoch := f.snapshot()[discovery.Ref{NS: "default", Svc: "web", ID: "h1-web"}].Instance.Epoch
+		epoch := f.snapshot()[registry.Ref{NS: "default", Svc: "web", ID: "h1-web"}].Instance.Epoch
 		first.Abandon()
 		pass(20 * time.Second)
 
 		second := start(t, f, c, cfg)
 		pass(time.Minute)
-		rec := f.snapshot()[discovery.Ref{NS: "default", Svc: "web", ID: "h1-web"}]
+		rec := f.snapshot()[registry.Ref{NS: "default", Svc: "web", ID: "h1-web"}]
 		if f.grants != 1 || f.view() != "[default/web/h1-web PASSING]" || rec.Instance.Epoch <= epoch {
 			t.Fatalf("%d leases, %s, epoch %d after %d", f.grants, f.view(), rec.Instance.Epoch, epoch)
 		}
@@ -152,7 +154,7 @@ func TestAfterACrashTheLeaseIsAdopted(t *testing.T) {
 
 		// Simulate a service that died together with the registrar. The new registrar must detect
 		// the failure, even though it has never seen the health check pass.
-		c.set("10.0.0.1:8080", discovery.StatusCritical)
+		c.set("10.0.0.1:8080", registry.StatusCritical)
 		third := start(t, f, c, cfg)
 		synctest.Wait()
 		if f.view() != "[default/web/h1-web PASSING]" {
@@ -163,7 +165,7 @@ func TestAfterACrashTheLeaseIsAdopted(t *testing.T) {
 
 		// Restart after the lease has expired.
 		pass(time.Minute)
-		c.set("10.0.0.1:8080", discovery.StatusPassing)
+		c.set("10.0.0.1:8080", registry.StatusPassing)
 		fourth := start(t, f, c, cfg)
 		eventually(t, f, "[default/web/h1-web PASSING]", 2*time.Second)
 		if f.grants != 2 {

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/files/yamlfile"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // maxConfig limits the size of the file. It is enough for a thousand services with checks.
@@ -69,7 +69,7 @@ func (s *ServiceConfig) UnmarshalYAML(read func(any) error) error {
 	// omitted field stays 1, so any 0 was explicit.
 	again := plain{Weight: 1, WarnWeight: 1, Priority: 1}
 	err := read(&again)
-	s.Zero = discovery.Zeros{Weight: again.Weight == 0, WarnWeight: again.WarnWeight == 0, Priority: again.Priority == 0}
+	s.Zero = registry.Zeros{Weight: again.Weight == 0, WarnWeight: again.WarnWeight == 0, Priority: again.Priority == 0}
 	return err
 }
 

@@ -8,18 +8,18 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A storedRecord is the agent's cached version of an instance that is stored under its lease.
 type storedRecord struct {
 	encoded string // the result of Instance.EncodeKnown
-	state   discovery.State
+	state   registry.State
 	source  string
 	epoch   uint64
 	start   int64
-	health  *discovery.Health
+	health  *registry.Health
 	// rev is the revision of the instance's key. It is 0 if that is unknown, or if the record has
 	// fields that a rewrite must keep.
 	rev   int64
@@ -29,15 +29,15 @@ type storedRecord struct {
 // misleads reports whether traffic could be misdirected if the stored record were not replaced with
 // the desired record w.
 func (h storedRecord) misleads(w desiredRecord) bool {
-	if h.state == discovery.StateStarting || h.state == discovery.StateDraining {
+	if h.state == registry.StateStarting || h.state == registry.StateDraining {
 		return false
 	}
-	in, err := discovery.DecodeInstance(w.instance.Ref(), []byte(h.encoded))
+	in, err := registry.DecodeInstance(w.instance.Ref(), []byte(h.encoded))
 	if err != nil || endpoints(&in) != endpoints(&w.instance) {
 		return true
 	}
-	status := discovery.Effective(&w.instance, w.health, nil, false)
-	return !status.Serving() && status != discovery.Effective(&in, h.health, nil, false)
+	status := registry.Effective(&w.instance, w.health, nil, false)
+	return !status.Serving() && status != registry.Effective(&in, h.health, nil, false)
 }
 
 // outdated reports whether a record adopted from an earlier process must be replaced before the
@@ -48,20 +48,20 @@ func (h storedRecord) outdated(d definition, states map[probe.Key]probe.State) b
 	ref, slow := d.instance.Ref(), false
 	for id, c := range d.checks {
 		s := states[probe.Key{Instance: ref, Check: id}]
-		slow = slow || !s.Decided && (c.Kind == discovery.CheckTTL || !s.At.IsZero())
+		slow = slow || !s.Decided && (c.Kind == registry.CheckTTL || !s.At.IsZero())
 	}
 	if !slow || d.unresolved {
 		return false
 	}
-	in, err := discovery.DecodeInstance(ref, []byte(h.encoded))
+	in, err := registry.DecodeInstance(ref, []byte(h.encoded))
 	return err == nil && !sameAddresses(&in, &d.instance)
 }
 
 // A plan lists the writes that bring the store to the desired state.
 type plan struct {
-	register   []discovery.Ref
-	health     []discovery.Ref
-	deregister []discovery.Ref
+	register   []registry.Ref
+	health     []registry.Ref
+	deregister []registry.Ref
 	// healthDue is when the rate limit allows a postponed health write, or zero if no write is
 	// postponed.
 	healthDue time.Time
@@ -80,7 +80,10 @@ const healthGap = time.Second
 // diff returns the plan that turns the stored records into the desired ones. The map "conflicts"
 // has an entry for each instance that another registrar holds. The entry is the state that this
 // agent tried to write. That write is not tried again until all records are reread.
-func diff(desired map[discovery.Ref]desiredRecord, stored map[discovery.Ref]storedRecord, conflicts map[discovery.Ref]discovery.State, now time.Time) plan {
+func diff(
+	desired map[registry.Ref]desiredRecord, stored map[registry.Ref]storedRecord,
+	conflicts map[registry.Ref]registry.State, now time.Time,
+) plan {
 	var p plan
 	for _, ref := range sortedRefs(desired) {
 		w := desired[ref]
@@ -115,17 +118,17 @@ func diff(desired map[discovery.Ref]desiredRecord, stored map[discovery.Ref]stor
 	return p
 }
 
-func sortedRefs[V any](m map[discovery.Ref]V) []discovery.Ref {
+func sortedRefs[V any](m map[registry.Ref]V) []registry.Ref {
 	type named struct {
 		name string
-		ref  discovery.Ref
+		ref  registry.Ref
 	}
 	all := make([]named, 0, len(m))
 	for ref := range m {
 		all = append(all, named{ref.String(), ref})
 	}
 	slices.SortFunc(all, func(a, b named) int { return strings.Compare(a.name, b.name) })
-	refs := make([]discovery.Ref, len(all))
+	refs := make([]registry.Ref, len(all))
 	for i, n := range all {
 		refs[i] = n.ref
 	}
@@ -134,7 +137,7 @@ func sortedRefs[V any](m map[discovery.Ref]V) []discovery.Ref {
 
 // fromRecord converts a record from the store. It returns false unless the record is attached to
 // the given lease.
-func fromRecord(rec discovery.Record, lease int64) (storedRecord, bool) {
+func fromRecord(rec registry.Record, lease int64) (storedRecord, bool) {
 	if rec.Rev == 0 || rec.Lease != lease {
 		return storedRecord{}, false
 	}
@@ -148,11 +151,11 @@ func fromRecord(rec discovery.Record, lease int64) (storedRecord, bool) {
 }
 
 // plainRev returns rev, or 0 if rec has fields of a later release. rec may be nil.
-func plainRev(rec *discovery.Record, rev int64) int64 {
+func plainRev(rec *registry.Record, rev int64) int64 {
 	if rec == nil {
 		return rev
 	}
-	var health discovery.Health
+	var health registry.Health
 	if rec.Health != nil {
 		health.KeepUnknown(rec.Health)
 	}

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -37,7 +37,7 @@ func TestFailureOutranksOnlyADeadPredecessor(t *testing.T) {
 			for _, ttl := range []time.Duration{MinTTL, time.Hour} {
 				synctest.Test(t, func(t *testing.T) {
 					f, healthy := newFake(), &checks{}
-					healthy.set(webAddr, discovery.StatusPassing)
+					healthy.set(webAddr, registry.StatusPassing)
 					cfg := config(t, checkedConfig)
 					cfg.Lease.TTL = ttl
 					predecessor := start(t, f, healthy, cfg)

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -20,7 +20,7 @@ const strandedPoll = time.Second
 // reclaim adopts the previous process's lease after a reboot, or if the lease file was damaged. A
 // cloned machine looks like a rebooted one, so reclaim adopts the lease only if it holds an
 // instance at this host's address.
-func (a *agent) reclaim(ctx context.Context, desired map[discovery.Ref]desiredRecord) error {
+func (a *agent) reclaim(ctx context.Context, desired map[registry.Ref]desiredRecord) error {
 	m := a.file.unverified
 	if m == nil || a.lease != 0 && !a.spare {
 		return nil
@@ -48,7 +48,8 @@ func (a *agent) reclaim(ctx context.Context, desired map[discovery.Ref]desiredRe
 		if err != nil {
 			return err
 		}
-		local := rec.Instance.Addr == addr || slices.ContainsFunc(rec.Instance.Endpoints, func(e discovery.Endpoint) bool { return e.Addr == addr })
+		local := rec.Instance.Addr == addr ||
+			slices.ContainsFunc(rec.Instance.Endpoints, func(e registry.Endpoint) bool { return e.Addr == addr })
 		if w := desired[ref]; ok && local && (rec.Lease == m.id() || m.id() == 0 && sameAddresses(&rec.Instance, &w.instance)) {
 			a.logger.Info("reclaimed the previous process's lease", "lease", rec.Lease)
 			a.file.unverified, a.rebooted = nil, m.Host != ""
@@ -61,7 +62,7 @@ func (a *agent) reclaim(ctx context.Context, desired map[discovery.Ref]desiredRe
 
 // earlierRecord returns the stored record of ref. The boolean result is true if the record is
 // readable and belongs to an earlier registrar of this node, under a different lease.
-func (a *agent) earlierRecord(ctx context.Context, ref discovery.Ref) (rec discovery.Record, ok bool, err error) {
+func (a *agent) earlierRecord(ctx context.Context, ref registry.Ref) (rec registry.Record, ok bool, err error) {
 	err = a.call(ctx, func(ctx context.Context) error {
 		records, err := a.store.Fetch(ctx, ref)
 		rec = records[ref]
@@ -73,17 +74,19 @@ func (a *agent) earlierRecord(ctx context.Context, ref discovery.Ref) (rec disco
 	return rec, rec.Lease != 0 && rec.Lease != a.lease && rec.Instance.Owner == a.owner && rec.Instance.Epoch <= a.epoch, nil
 }
 
-func sameAddresses(x, y *discovery.Instance) bool {
+func sameAddresses(x, y *registry.Instance) bool {
 	return x.Addr == y.Addr && endpoints(x) == endpoints(y)
 }
 
 // removeEarlier removes the records that failed, drained or forbidden instances still have under
 // earlier leases, and returns those instances. It keeps a record whose registrar may still be
 // running, such as that of a clone of this host.
-func (a *agent) removeEarlier(ctx context.Context, desired map[discovery.Ref]desiredRecord) (removed []discovery.Ref, err error) {
+func (a *agent) removeEarlier(
+	ctx context.Context, desired map[registry.Ref]desiredRecord,
+) (removed []registry.Ref, err error) {
 	for ref, w := range desired {
 		_, stored := a.stored[ref]
-		blocked := a.conflicts[ref] == discovery.StateStarting || a.rejected[ref] != nil
+		blocked := a.conflicts[ref] == registry.StateStarting || a.rejected[ref] != nil
 		forbidden := a.rejected[ref] != nil && a.rejected[ref].forbidden
 		if stored || !blocked || !w.failed && !a.draining && !forbidden {
 			continue

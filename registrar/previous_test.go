@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const silentWeb = "{name: web, ports: {http: 80}, checks: [{ttl: 1h}]}"
@@ -46,7 +46,7 @@ func TestFailureOrDrainEndsTheEarlierRecord(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					s, file := newStrictStore(), leasePath(t)
 					r := s.open(t, file, "{name: old}, "+silentWeb)
-					reportTo(t, r, "web", discovery.StatusPassing)
+					reportTo(t, r, "web", registry.StatusPassing)
 					eventually(t, s.fake, shown("old PASSING", "web PASSING"), time.Second)
 					r.Abandon()
 					noError(t, os.Remove(file+reportsSuffix))
@@ -54,7 +54,7 @@ func TestFailureOrDrainEndsTheEarlierRecord(t *testing.T) {
 					r = s.open(t, file, silentWeb)
 					throughout(t, s.fake, c.started, time.Second)
 					if !drain {
-						reportTo(t, r, "web", discovery.StatusCritical)
+						reportTo(t, r, "web", registry.StatusCritical)
 						eventually(t, s.fake, c.failed, 0)
 						return
 					}
@@ -84,13 +84,13 @@ func TestFailingClonedMachineLeavesTheOriginalAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, file := newStrictStore(), leasePath(t)
 		r := s.open(t, file, "{name: db}, "+silentWeb)
-		reportTo(t, r, "web", discovery.StatusPassing)
+		reportTo(t, r, "web", registry.StatusPassing)
 		eventually(t, s.fake, shown("db PASSING", "web PASSING"), time.Second)
 		r.Abandon() // releases the file lock but keeps the lease
 		noError(t, os.Remove(file+reportsSuffix))
 		reboot(t, file)
 		clone := s.open(t, file, silentWeb, func(c *Config) { c.Node.Addr = "192.0.2.99" })
-		reportTo(t, clone, "web", discovery.StatusCritical)
+		reportTo(t, clone, "web", registry.StatusCritical)
 		noError(t, clone.Drain(t.Context()))
 		throughout(t, s.fake, shown("db PASSING", "web PASSING"), time.Second)
 	})
@@ -122,7 +122,7 @@ func TestChangedTTLCheckKeepsItsReport(t *testing.T) {
 		s := newStrictStore()
 		r := s.open(t, "", "")
 		set(t, r, "a", "{name: job, checks: [{ttl: 1m}]}")
-		reportTo(t, r, "job", discovery.StatusWarning)
+		reportTo(t, r, "job", registry.StatusWarning)
 		pass(30 * time.Second)
 		set(t, r, "a", "{name: job, checks: [{ttl: 2m}]}")
 		throughout(t, s.fake, shown("job WARNING"), 85*time.Second)
@@ -138,9 +138,10 @@ func TestFailedCheckDoesNotReturnToItsInitialStatus(t *testing.T) {
 		s, cfg := newStrictStore(), config(t, bareConfig)
 		cfg.Lease.File = leasePath(t)
 		open := func() *Registrar {
-			r, err := Open(t.Context(), cfg, Options{Store: s, Probe: func(context.Context, discovery.Check) probe.Result {
-				return probe.Result{Status: discovery.StatusCritical}
-			}})
+			r, err := Open(t.Context(), cfg,
+				Options{Store: s, Probe: func(context.Context, registry.Check) probe.Result {
+					return probe.Result{Status: registry.StatusCritical}
+				}})
 			noError(t, err)
 			t.Cleanup(r.Abandon)
 			set(t, r, "a", web+"5s}]}")
@@ -166,7 +167,7 @@ func TestPassingReportOfAnotherBootOrHostIsDropped(t *testing.T) {
 		if r.file.host == "" {
 			t.Skip("this system has no host fingerprint")
 		}
-		reportTo(t, r, "web", discovery.StatusPassing)
+		reportTo(t, r, "web", registry.StatusPassing)
 		r.Abandon()
 		pass(2 * DefaultTTL)
 		data, err := os.ReadFile(file + reportsSuffix)
@@ -187,7 +188,7 @@ func TestMovedInstanceDoesNotWaitForAReportAtItsOldAddress(t *testing.T) {
 		r.Abandon()
 		r = s.open(t, file, silentWeb)
 		eventually(t, s.fake, shown("web STARTING"), 0)
-		reportTo(t, r, "web", discovery.StatusPassing)
+		reportTo(t, r, "web", registry.StatusPassing)
 		eventually(t, s.fake, shown("web PASSING"), time.Second)
 	})
 }
@@ -198,7 +199,7 @@ func TestBatchMovesAnInstanceBetweenSources(t *testing.T) {
 		r := s.open(t, "", "")
 		set(t, r, "a", silentWeb)
 		set(t, r, "c", "{name: old}")
-		reportTo(t, r, "web", discovery.StatusPassing)
+		reportTo(t, r, "web", registry.StatusPassing)
 		eventually(t, s.fake, shown("old PASSING", "web PASSING"), time.Second)
 		done := r.Batch()
 		noError(t, r.Set("a", nil), r.Set("c", nil))
@@ -213,7 +214,7 @@ func TestReclaimedInstanceWaitsForAReportAfterAReboot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, file := newStrictStore(), leasePath(t)
 		r := s.open(t, file, silentWeb)
-		reportTo(t, r, "web", discovery.StatusPassing)
+		reportTo(t, r, "web", registry.StatusPassing)
 		eventually(t, s.fake, shown("web PASSING"), time.Second)
 		r.Abandon()
 		noError(t, os.Remove(file+reportsSuffix))
@@ -223,7 +224,7 @@ func TestReclaimedInstanceWaitsForAReportAfterAReboot(t *testing.T) {
 		if status := r.Status(); status.Ready || len(status.Pending) != 1 {
 			t.Errorf("got %+v, want one pending instance", status)
 		}
-		reportTo(t, r, "web", discovery.StatusPassing)
+		reportTo(t, r, "web", registry.StatusPassing)
 		eventually(t, s.fake, shown("web PASSING"), time.Second)
 	})
 }
@@ -232,7 +233,7 @@ func TestUndrainRestoresAnAdoptedInstanceWithoutAReport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, file := newStrictStore(), leasePath(t)
 		r := s.open(t, file, silentWeb)
-		reportTo(t, r, "web", discovery.StatusPassing)
+		reportTo(t, r, "web", registry.StatusPassing)
 		eventually(t, s.fake, shown("web PASSING"), time.Second)
 		r.Abandon()
 		noError(t, os.Remove(file+reportsSuffix)) // earlier releases did not write this file

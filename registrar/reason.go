@@ -8,9 +8,9 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/termescape"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // maxBodyReason is the size limit of a health reason that includes an HTTP response body.
@@ -20,15 +20,15 @@ const maxBodyReason = 512
 const noResult = "no result yet"
 
 // describeFailure makes the check with the given ID the one that explains the instance's health.
-func (v *checkSummary) describeFailure(id string, c discovery.Check, st probe.State) {
+func (v *checkSummary) describeFailure(id string, c registry.Check, st probe.State) {
 	summary, body, _ := strings.Cut(st.Output, "\n")
-	v.failing, v.check, v.maxReason = id, c, discovery.MaxReason
+	v.failing, v.check, v.maxReason = id, c, registry.MaxReason
 	v.output, v.localOutput = oneLine(summary), ""
 
 	// The output may still come from an earlier definition of the check, which showed the body.
 	hidden := c.Confined || (c.Options != nil && c.Options.HideBody)
-	explains := st.Last != discovery.StatusPassing && strings.TrimSpace(body) != ""
-	if c.Kind == discovery.CheckHTTP && !hidden && explains {
+	explains := st.Last != registry.StatusPassing && strings.TrimSpace(body) != ""
+	if c.Kind == registry.CheckHTTP && !hidden && explains {
 		v.localOutput = oneLine(summary + ": " + body)
 		if c.Options != nil && c.Options.StoreBody {
 			v.output, v.maxReason = v.localOutput, maxBodyReason
@@ -45,7 +45,7 @@ func oneLine(output string) string {
 	return strings.Join(strings.Fields(termescape.Strip(output)), " ")
 }
 
-// maxReport is the size limit of a text in discovery.Health.Reports.
+// maxReport is the size limit of a text in registry.Health.Reports.
 const maxReport = 512
 
 // reportsGap is the minimum time between health writes that change only the texts of reports.
@@ -53,7 +53,7 @@ const maxReport = 512
 const reportsGap = 5 * time.Minute
 
 // addReport keeps the text that was reported to a ttl check, if Consul's API shows it.
-func (v *checkSummary) addReport(id string, c discovery.Check, st probe.State) {
+func (v *checkSummary) addReport(id string, c registry.Check, st probe.State) {
 	if !c.Consul || st.Output == "" {
 		return
 	}
@@ -74,9 +74,9 @@ const (
 // A reasonLimiter limits how often an instance's health reason changes while its statuses stay the
 // same. Each change costs a write, and an event for every reader of the registry.
 type reasonLimiter struct {
-	current          *discovery.Health
+	current          *registry.Health
 	starting         bool
-	check            discovery.Check // the check that explains current
+	check            registry.Check // the check that explains current
 	wording, numbers pace
 	// short is set once a full store has rejected the instance. A long reason must not keep a new
 	// status from being stored.
@@ -85,7 +85,7 @@ type reasonLimiter struct {
 
 // follow starts over if c is not the check that the current reason came from. The new definition
 // may hide what that reason shows.
-func (l *reasonLimiter) follow(c discovery.Check) {
+func (l *reasonLimiter) follow(c registry.Check) {
 	if !reflect.DeepEqual(c, l.check) {
 		*l = reasonLimiter{check: c}
 	}
@@ -93,12 +93,15 @@ func (l *reasonLimiter) follow(c discovery.Check) {
 
 // limit returns the reason to store for the health h. If it withholds h.Reason because of the rate
 // limit, it also returns the time at which to call it again.
-func (l *reasonLimiter) limit(h discovery.Health, starting, unsettled bool, now time.Time) (reason string, due time.Time) {
+func (l *reasonLimiter) limit(
+	h registry.Health, starting, unsettled bool, now time.Time,
+) (reason string, due time.Time) {
 	if !h.SameStatus(l.current) || starting != l.starting {
 		*l = reasonLimiter{current: &h, starting: starting, check: l.check}
 	}
 	if l.short {
-		h.Reason, l.current.Reason = probe.Clip(h.Reason, discovery.MaxReason), probe.Clip(l.current.Reason, discovery.MaxReason)
+		h.Reason, l.current.Reason = probe.Clip(h.Reason,
+			registry.MaxReason), probe.Clip(l.current.Reason, registry.MaxReason)
 	}
 	if h.Reason == l.current.Reason || unsettled {
 		return l.current.Reason, time.Time{}
@@ -151,7 +154,7 @@ func wordingOf(reason string) (wording string, cut bool) {
 // keepSince returns h with the start time and the count of the stored health, if both have the same
 // statuses. An earlier process may have written the stored health, and a new reason must not make
 // an old failure look recent.
-func keepSince(h discovery.Health, stored *discovery.Health) *discovery.Health {
+func keepSince(h registry.Health, stored *registry.Health) *registry.Health {
 	if h.SameStatus(stored) {
 		h.SinceUnixMS, h.Transitions = stored.SinceUnixMS, stored.Transitions
 	}

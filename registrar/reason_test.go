@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestStoredOutputFollowsAFailingCheckAtALimitedRate(t *testing.T) {
@@ -21,11 +21,14 @@ func TestStoredOutputFollowsAFailingCheckAtALimitedRate(t *testing.T) {
 		body.Store("")
 		f := newFake()
 		cfg := config(t, strings.Replace(checkedConfig, "tcp: http", "http: /, hide_body: false", 1))
-		r, err := Open(t.Context(), cfg, Options{Store: f, Probe: func(context.Context, discovery.Check) probe.Result {
+		r, err := Open(t.Context(), cfg, Options{Store: f, Probe: func(context.Context, registry.Check) probe.Result {
 			if body.Load() == "" {
-				return probe.Result{Status: discovery.StatusPassing, Output: "200 from web\nconfidential"}
+				return probe.Result{Status: registry.StatusPassing, Output: "200 from web\nconfidential"}
 			}
-			return probe.Result{Status: discovery.StatusCritical, Output: "503 from web\n" + strings.ReplaceAll(fmt.Sprint(body.Load()), "NOW", time.Now().Format(time.RFC3339))}
+			return probe.Result{
+				Status: registry.StatusCritical, Output: "503 from web\n" + strings.ReplaceAll(fmt.Sprint(body.Load()),
+					"NOW", time.Now().Format(time.RFC3339)),
+			}
 		}})
 		if err != nil {
 			t.Fatal(err)
@@ -38,7 +41,7 @@ func TestStoredOutputFollowsAFailingCheckAtALimitedRate(t *testing.T) {
 			f.set(func(f *fake) { f.writes = 0 })
 			body.Store(with)
 			pass(d)
-			h := f.snapshot()[discovery.Ref{NS: "default", Svc: "web", ID: "h1-web"}].Health
+			h := f.snapshot()[registry.Ref{NS: "default", Svc: "web", ID: "h1-web"}].Health
 			if since == 0 {
 				since = h.SinceUnixMS
 			}
@@ -74,13 +77,13 @@ func TestBodyOfAFailingResponseStaysOnItsHostByDefault(t *testing.T) {
 			cfg := config(t, strings.Replace(checkedConfig, "tcp: http", "http: /"+c.field, 1))
 			r, err := Open(t.Context(), cfg, Options{
 				Store: f, Logger: slog.New(slog.NewTextHandler(&log, nil)),
-				Probe: func(context.Context, discovery.Check) probe.Result {
-					return probe.Result{Status: discovery.StatusCritical, Output: "500 from http://web/\n" + page}
+				Probe: func(context.Context, registry.Check) probe.Result {
+					return probe.Result{Status: registry.StatusCritical, Output: "500 from http://web/\n" + page}
 				},
 			})
 			noError(t, err)
 			pass(10 * time.Second)
-			reason := f.snapshot()[discovery.Ref{NS: "default", Svc: "web", ID: "h1-web"}].Health.Reason
+			reason := f.snapshot()[registry.Ref{NS: "default", Svc: "web", ID: "h1-web"}].Health.Reason
 			noError(t, r.Close(t.Context()))
 
 			if !strings.Contains(reason, "500 from http://web/") || strings.Contains(reason, page) != c.stored {
@@ -104,7 +107,9 @@ func TestReasonThatKeepsChangingIsStoredEveryFiveMinutes(t *testing.T) {
 	var l reasonLimiter
 	began, last, changes := time.Unix(1e9, 0), "", []int{}
 	for second := range 1200 {
-		h := discovery.Health{Status: discovery.StatusCritical, Reason: string([]byte{'a' + byte(second%26), 'a' + byte(second/26%26)})}
+		h := registry.Health{
+			Status: registry.StatusCritical, Reason: string([]byte{'a' + byte(second%26), 'a' + byte(second/26%26)}),
+		}
 		if reason, _ := l.limit(h, false, false, began.Add(time.Duration(second)*time.Second)); reason != last {
 			last, changes = reason, append(changes, second)
 		}
@@ -116,7 +121,7 @@ func TestReasonThatKeepsChangingIsStoredEveryFiveMinutes(t *testing.T) {
 
 func TestReasonIsShortenedForAFullStoreUntilTheStatusChanges(t *testing.T) {
 	var l reasonLimiter
-	h := discovery.Health{Status: discovery.StatusCritical, Reason: strings.Repeat("x", maxBodyReason)}
+	h := registry.Health{Status: registry.StatusCritical, Reason: strings.Repeat("x", maxBodyReason)}
 	check := func(want int) {
 		t.Helper()
 		if reason, due := l.limit(h, false, false, time.Unix(1e9, 0)); len(reason) != want || !due.IsZero() {
@@ -125,24 +130,27 @@ func TestReasonIsShortenedForAFullStoreUntilTheStatusChanges(t *testing.T) {
 	}
 	check(maxBodyReason)
 	l.short = true
-	check(discovery.MaxReason)
-	h.Status = discovery.StatusWarning
+	check(registry.MaxReason)
+	h.Status = registry.StatusWarning
 	check(maxBodyReason)
 }
 
 func TestOnlyTrustedHTTPChecksThatAskForItStoreMoreThanOneLine(t *testing.T) {
-	store := &discovery.CheckOptions{StoreBody: true}
-	failed := probe.State{Status: discovery.StatusCritical, Last: discovery.StatusCritical, At: time.Unix(1e9, 0), Output: "fir\x07st\nsecond"}
+	store := &registry.CheckOptions{StoreBody: true}
+	failed := probe.State{
+		Status: registry.StatusCritical, Last: registry.StatusCritical,
+		At: time.Unix(1e9, 0), Output: "fir\x07st\nsecond",
+	}
 	for _, c := range []struct {
-		check discovery.Check
+		check registry.Check
 		want  string
 	}{
-		{discovery.Check{Kind: discovery.CheckHTTP}, "first"},
-		{discovery.Check{Kind: discovery.CheckHTTP, Options: &discovery.CheckOptions{}}, "first"},
-		{discovery.Check{Kind: discovery.CheckHTTP, Options: store}, "first: second"},
-		{discovery.Check{Kind: discovery.CheckHTTP, Options: store, Confined: true}, "first"},
-		{discovery.Check{Kind: discovery.CheckExec}, "first"},
-		{discovery.Check{Kind: discovery.CheckTTL}, "first"},
+		{registry.Check{Kind: registry.CheckHTTP}, "first"},
+		{registry.Check{Kind: registry.CheckHTTP, Options: &registry.CheckOptions{}}, "first"},
+		{registry.Check{Kind: registry.CheckHTTP, Options: store}, "first: second"},
+		{registry.Check{Kind: registry.CheckHTTP, Options: store, Confined: true}, "first"},
+		{registry.Check{Kind: registry.CheckExec}, "first"},
+		{registry.Check{Kind: registry.CheckTTL}, "first"},
 	} {
 		var v checkSummary
 		v.describeFailure("id", c.check, failed)
@@ -153,17 +161,18 @@ func TestOnlyTrustedHTTPChecksThatAskForItStoreMoreThanOneLine(t *testing.T) {
 }
 
 func TestChangedCheckReplacesTheReasonAtOnce(t *testing.T) {
-	in := discovery.Instance{NS: "default", Svc: "web", ID: "a"}
-	trackers, now := map[discovery.Ref]*healthTracker{}, time.Unix(1e9, 0)
+	in := registry.Instance{NS: "default", Svc: "web", ID: "a"}
+	trackers, now := map[registry.Ref]*healthTracker{}, time.Unix(1e9, 0)
 	reason := func(hide bool, output string) string {
-		check := discovery.Check{Kind: discovery.CheckHTTP, Options: &discovery.CheckOptions{StoreBody: !hide}}
-		st := probe.State{Status: discovery.StatusCritical}
+		check := registry.Check{Kind: registry.CheckHTTP, Options: &registry.CheckOptions{StoreBody: !hide}}
+		st := probe.State{Status: registry.StatusCritical}
 		if output != "" {
 			st.Last, st.At, st.Decided, st.Output = st.Status, now, true, output
 		}
-		defs := map[discovery.Ref]definition{in.Ref(): {instance: in, checks: map[string]discovery.Check{"http": check}}}
+		defs := map[registry.Ref]definition{in.Ref(): {instance: in, checks: map[string]registry.Check{"http": check}}}
 		states := map[probe.Key]probe.State{{Instance: in.Ref(), Check: "http"}: st}
-		return computeDesired(defs, states, map[discovery.Ref]bool{in.Ref(): true}, trackers, false, 1, now)[in.Ref()].health.Reason
+		return computeDesired(defs, states, map[registry.Ref]bool{in.Ref(): true},
+			trackers, false, 1, now)[in.Ref()].health.Reason
 	}
 	for i, step := range []struct {
 		hide         bool
@@ -206,12 +215,12 @@ func TestWordingIsComparedUpToTheCut(t *testing.T) {
 }
 
 func TestStartingPrefixDoesNotShortenTheOutput(t *testing.T) {
-	output := strings.Repeat("x", 2*discovery.MaxReason)
-	v := checkSummary{health: discovery.Health{Status: discovery.StatusCritical}}
-	v.describeFailure("tcp", discovery.Check{Kind: discovery.CheckTCP}, probe.State{Output: output})
+	output := strings.Repeat("x", 2*registry.MaxReason)
+	v := checkSummary{health: registry.Health{Status: registry.StatusCritical}}
+	v.describeFailure("tcp", registry.Check{Kind: registry.CheckTCP}, probe.State{Output: output})
 	var w desiredRecord
 	new(healthTracker).apply(&w, v, false, time.Unix(1e9, 0))
-	if want := startingPrefix + output[:discovery.MaxReason]; w.health.Reason != want {
+	if want := startingPrefix + output[:registry.MaxReason]; w.health.Reason != want {
 		t.Errorf("got %q, want %q", w.health.Reason, want)
 	}
 }

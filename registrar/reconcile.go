@@ -8,14 +8,16 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
 // reconcile makes the store match the desired state. If the store rejects one instance, the others
 // are not delayed.
-func (a *agent) reconcile(ctx context.Context, getDesired func() map[discovery.Ref]desiredRecord, now func() time.Time) error {
-	desired, records := getDesired(), map[discovery.Ref]discovery.Record{}
+func (a *agent) reconcile(
+	ctx context.Context, getDesired func() map[registry.Ref]desiredRecord, now func() time.Time,
+) error {
+	desired, records := getDesired(), map[registry.Ref]registry.Record{}
 	reread := !a.synced || !now().Before(a.resyncAt)
 	if reread {
 		var err error
@@ -28,13 +30,19 @@ func (a *agent) reconcile(ctx context.Context, getDesired func() map[discovery.R
 	p := diff(desired, a.stored, a.conflicts, now())
 	a.healthDue = p.healthDue
 	a.forgetRejections(p)
-	if err := a.write(ctx, desired, p.deregister, now, func(refs []discovery.Ref) error { return a.deregisterWithCause(ctx, refs, now()) }); err != nil {
+	if err := a.write(ctx, desired, p.deregister, now, func(refs []registry.Ref) error {
+		return a.deregisterWithCause(ctx, refs, now())
+	}); err != nil {
 		return err
 	}
-	if err := a.write(ctx, desired, p.health, now, func(refs []discovery.Ref) error { return a.setHealth(ctx, desired, refs, now) }); err != nil {
+	if err := a.write(ctx, desired, p.health, now, func(refs []registry.Ref) error {
+		return a.setHealth(ctx, desired, refs, now)
+	}); err != nil {
 		return err
 	}
-	if err := a.write(ctx, desired, p.register, now, func(refs []discovery.Ref) error { return a.register(ctx, desired, refs, records) }); err != nil {
+	if err := a.write(ctx, desired, p.register, now, func(refs []registry.Ref) error {
+		return a.register(ctx, desired, refs, records)
+	}); err != nil {
 		return err
 	}
 	if a.hasStoredFailedStart(p.register) {
@@ -42,7 +50,9 @@ func (a *agent) reconcile(ctx context.Context, getDesired func() map[discovery.R
 	}
 	removed, err := a.removeEarlier(ctx, desired)
 	if err == nil {
-		err = a.write(ctx, desired, removed, now, func(refs []discovery.Ref) error { return a.register(ctx, desired, refs, nil) })
+		err = a.write(ctx, desired, removed, now, func(refs []registry.Ref) error {
+			return a.register(ctx, desired, refs, nil)
+		})
 	}
 	if err != nil {
 		return err
@@ -62,16 +72,16 @@ func (a *agent) reconcile(ctx context.Context, getDesired func() map[discovery.R
 }
 
 // reportHealth writes the changes of health that are due. It leaves any error to the next reconcile.
-func (a *agent) reportHealth(ctx context.Context, get func() map[discovery.Ref]desiredRecord, now func() time.Time) {
+func (a *agent) reportHealth(ctx context.Context, get func() map[registry.Ref]desiredRecord, now func() time.Time) {
 	desired := get()
 	refs := diff(desired, a.stored, a.conflicts, now()).health
-	refs = slices.DeleteFunc(refs, func(ref discovery.Ref) bool { return a.rejected[ref] != nil })
+	refs = slices.DeleteFunc(refs, func(ref registry.Ref) bool { return a.rejected[ref] != nil })
 	if len(refs) > 0 && a.setHealth(ctx, desired, refs, now) != nil {
 		a.synced = false
 	}
 }
 
-func (a *agent) deregister(ctx context.Context, refs []discovery.Ref) error {
+func (a *agent) deregister(ctx context.Context, refs []registry.Ref) error {
 	if err := a.remove(ctx, refs); err != nil {
 		return err
 	}
@@ -84,7 +94,7 @@ func (a *agent) deregister(ctx context.Context, refs []discovery.Ref) error {
 }
 
 // remove deletes the keys of instances. The transaction has no put, so a full store accepts it.
-func (a *agent) remove(ctx context.Context, refs []discovery.Ref) error {
+func (a *agent) remove(ctx context.Context, refs []registry.Ref) error {
 	if err := a.callBatch(ctx, len(refs), func(ctx context.Context) error { return a.store.Deregister(ctx, a.lease, refs...) }); err != nil {
 		return err
 	}
@@ -97,7 +107,9 @@ func (a *agent) remove(ctx context.Context, refs []discovery.Ref) error {
 
 // read fetches the records of the desired instances, and of any other instances attached to the
 // lease.
-func (a *agent) read(ctx context.Context, desired map[discovery.Ref]desiredRecord, now func() time.Time) (map[discovery.Ref]discovery.Record, error) {
+func (a *agent) read(
+	ctx context.Context, desired map[registry.Ref]desiredRecord, now func() time.Time,
+) (map[registry.Ref]registry.Record, error) {
 	keys, err := a.leaseKeys(ctx)
 	if err != nil {
 		return nil, err
@@ -107,7 +119,7 @@ func (a *agent) read(ctx context.Context, desired map[discovery.Ref]desiredRecor
 			a.shared = 0
 		}
 	}
-	refs := make(map[discovery.Ref]bool, len(desired))
+	refs := make(map[registry.Ref]bool, len(desired))
 	for ref := range desired {
 		if a.rejected[ref] == nil {
 			refs[ref] = true
@@ -116,14 +128,14 @@ func (a *agent) read(ctx context.Context, desired map[discovery.Ref]desiredRecor
 	for _, ref := range refsOf(keys) {
 		refs[ref] = true
 	}
-	records := map[discovery.Ref]discovery.Record{}
-	if err := a.isolate(ctx, sortedRefs(refs), now, func(refs []discovery.Ref) error {
+	records := map[registry.Ref]registry.Record{}
+	if err := a.isolate(ctx, sortedRefs(refs), now, func(refs []registry.Ref) error {
 		return a.callBatch(ctx, len(refs), func(ctx context.Context) error {
 			some, err := a.store.Fetch(ctx, refs...)
 			maps.Copy(records, some)
 			return err
 		})
-	}, func(discovery.Ref, error) {}); err != nil {
+	}, func(registry.Ref, error) {}); err != nil {
 		// This error is not about a single instance. If the store rejects the read of one instance,
 		// the empty callback above ignores that, and the later write of the instance reports the
 		// cause.
@@ -134,7 +146,7 @@ func (a *agent) read(ctx context.Context, desired map[discovery.Ref]desiredRecor
 			return nil, errLeaseShared
 		}
 	}
-	stored := make(map[discovery.Ref]storedRecord, len(records))
+	stored := make(map[registry.Ref]storedRecord, len(records))
 	for ref, rec := range records {
 		h, ok := fromRecord(rec, a.lease)
 		if _, isDesired := desired[ref]; !ok && !isDesired && rec.HealthLease == a.lease {
@@ -146,41 +158,42 @@ func (a *agent) read(ctx context.Context, desired map[discovery.Ref]desiredRecor
 		}
 		if old, ok := a.stored[ref]; ok {
 			h.wrote = old.wrote
-		} else if h.state != discovery.StateStarting && (a.trackers[ref] == nil || !a.trackers[ref].passedOnce) {
+		} else if h.state != registry.StateStarting && (a.trackers[ref] == nil || !a.trackers[ref].passedOnce) {
 			a.adopted[ref] = true
 		}
 		stored[ref] = h
 	}
 	// An instance adopted from an earlier process waits for its first check results before its
 	// record is rewritten. Stop waiting if that record is no longer in the store.
-	maps.DeleteFunc(a.adopted, func(ref discovery.Ref, _ bool) bool { _, ok := stored[ref]; return !ok })
-	a.stored, a.synced, a.conflicts = stored, true, map[discovery.Ref]discovery.State{}
+	maps.DeleteFunc(a.adopted, func(ref registry.Ref, _ bool) bool { _, ok := stored[ref]; return !ok })
+	a.stored, a.synced, a.conflicts = stored, true, map[registry.Ref]registry.State{}
 	a.readRev = a.audit.Revision
 	clear(a.holders)
 	return records, nil
 }
 
 func (a *agent) register(
-	ctx context.Context, desired map[discovery.Ref]desiredRecord, refs []discovery.Ref, records map[discovery.Ref]discovery.Record,
+	ctx context.Context, desired map[registry.Ref]desiredRecord,
+	refs []registry.Ref, records map[registry.Ref]registry.Record,
 ) error {
 	refs, err := a.withoutOriginals(ctx, desired, refs)
 	if err != nil || len(refs) == 0 {
 		return err
 	}
 
-	regs := make([]discovery.Registration, 0, len(refs))
-	takenOver := map[discovery.Ref]bool{} // instances that an earlier registrar of this node held
+	regs := make([]registry.Registration, 0, len(refs))
+	takenOver := map[registry.Ref]bool{} // instances that an earlier registrar of this node held
 	for _, ref := range refs {
-		reg := discovery.Registration{Instance: desired[ref].instance, Health: desired[ref].health}
+		reg := registry.Registration{Instance: desired[ref].instance, Health: desired[ref].health}
 		if rec, ok := records[ref]; ok {
 			reg.Prev = &rec
 			replaced := a.former.revoke && rec.Lease == a.former.id
 			takenOver[ref] = rec.Lease != 0 && rec.Lease != a.lease && !replaced && rec.Instance.Owner == a.owner
 		} else if rev := a.stored[ref].rev; rev != 0 {
 			// Without the revision, a first transaction would fail only to learn it.
-			reg.Prev = &discovery.Record{Ref: ref, Rev: rev, Lease: a.lease}
+			reg.Prev = &registry.Record{Ref: ref, Rev: rev, Lease: a.lease}
 		}
-		takenOver[ref] = takenOver[ref] || a.conflicts[ref] == discovery.StateStarting
+		takenOver[ref] = takenOver[ref] || a.conflicts[ref] == registry.StateStarting
 		delete(a.conflicts, ref)
 		regs = append(regs, reg)
 	}
@@ -189,7 +202,7 @@ func (a *agent) register(
 		rev, err = register(ctx, a.store, a.lease, regs)
 		return err
 	})
-	conflicts, rest := discovery.Conflicts(err)
+	conflicts, rest := registry.Conflicts(err)
 	a.noteConflicts(conflicts, desired)
 	if rest != nil {
 		if len(refs) == 1 && len(conflicts) == 0 {
@@ -202,7 +215,7 @@ func (a *agent) register(
 		delete(a.rejected, ref)
 		offered, conflict := a.conflicts[ref]
 		if t := a.trackers[ref]; t != nil {
-			t.displacing = conflict && offered == discovery.StateStarting
+			t.displacing = conflict && offered == registry.StateStarting
 		}
 		if conflict {
 			continue
@@ -218,10 +231,10 @@ func (a *agent) register(
 			taken++
 		}
 		switch {
-		case w.instance.State == discovery.StateStarting:
+		case w.instance.State == registry.StateStarting:
 			a.logger.Info("registered an instance; it does not receive traffic yet",
 				"instance", ref.String(), "at", endpoints(&w.instance), "reason", w.loggedReason())
-		case !again || old.state == discovery.StateStarting:
+		case !again || old.state == registry.StateStarting:
 			a.logger.Info("registered", "instance", ref.String(), "at", endpoints(&w.instance))
 		}
 	}
@@ -232,7 +245,7 @@ func (a *agent) register(
 	return nil
 }
 
-func endpoints(in *discovery.Instance) string {
+func endpoints(in *registry.Instance) string {
 	all := make([]string, 0, len(in.Endpoints))
 	for k := range in.Endpoints {
 		all = append(all, in.Endpoints[k].String())
@@ -245,7 +258,7 @@ const duplicateRemedy = "stop one of the two registrars, " +
 	"give each copy of the service its own id (--id for 'muster registrar run'), or give the hosts different node names"
 
 // noteConflicts records the instances that another registrar holds, and logs each conflict once.
-func (a *agent) noteConflicts(conflicts []*discovery.ConflictError, desired map[discovery.Ref]desiredRecord) {
+func (a *agent) noteConflicts(conflicts []*registry.ConflictError, desired map[registry.Ref]desiredRecord) {
 	superseded := 0
 	for _, c := range conflicts {
 		a.conflicts[c.Ref], a.holders[c.Ref] = desired[c.Ref].instance.State, c.Owner
@@ -269,8 +282,10 @@ func (a *agent) noteConflicts(conflicts []*discovery.ConflictError, desired map[
 	}
 }
 
-func (a *agent) setHealth(ctx context.Context, desired map[discovery.Ref]desiredRecord, refs []discovery.Ref, now func() time.Time) error {
-	health := make(map[discovery.Ref]discovery.Health, len(refs))
+func (a *agent) setHealth(
+	ctx context.Context, desired map[registry.Ref]desiredRecord, refs []registry.Ref, now func() time.Time,
+) error {
+	health := make(map[registry.Ref]registry.Health, len(refs))
 	for _, ref := range refs {
 		health[ref] = *desired[ref].health
 	}
@@ -282,7 +297,7 @@ func (a *agent) setHealth(ctx context.Context, desired map[discovery.Ref]desired
 		h.health, h.wrote = desired[ref].health, now()
 		a.stored[ref] = h
 		delete(a.rejected, ref)
-		if h.state == discovery.StateStarting {
+		if h.state == registry.StateStarting {
 			a.logger.Warn("instance does not receive traffic yet",
 				"instance", ref.String(), "reason", desired[ref].loggedReason())
 		}

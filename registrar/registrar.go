@@ -13,11 +13,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/ctxutil"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // Options holds a Registrar's dependencies and optional settings. Only Store is required.
@@ -25,7 +25,7 @@ type Options struct {
 	Store  Store
 	Logger *slog.Logger
 	// Probe, if set, replaces the default prober for all checks except alias and container checks.
-	Probe func(context.Context, discovery.Check) probe.Result
+	Probe func(context.Context, registry.Check) probe.Result
 	// Random replaces math/rand.Float64 for jitter. It must be safe for concurrent use.
 	Random func() float64
 	// Parallel limits the number of concurrent probes. Zero means 64.
@@ -37,7 +37,7 @@ type Options struct {
 	// MayFollow, if set, decides whether a user may read a service. It returns nil if so, and
 	// sdk.ErrPermissionDenied if not. It is called before each probe of an alias check, with the
 	// user who registered that check, if there is one.
-	MayFollow func(ctx context.Context, registrant string, service discovery.Ref) error
+	MayFollow func(ctx context.Context, registrant string, service registry.Ref) error
 	// OnBatch, if set, makes Open begin a [Registrar.Batch] before anything is written. Open calls
 	// it with the function that ends the batch. A batch that the caller begins after Open may come
 	// too late to keep what the previous process stored. Until this batch ends, no new instance is
@@ -83,9 +83,9 @@ type Registrar struct {
 
 	// inherited holds the stored health of the adopted instances whose checks have too few results
 	// to replace it. Each map is immutable.
-	inherited atomic.Pointer[map[discovery.Ref]*discovery.Health]
+	inherited atomic.Pointer[map[registry.Ref]*registry.Health]
 
-	mayFollow func(context.Context, string, discovery.Ref) error // Options.MayFollow; may be nil
+	mayFollow func(context.Context, string, registry.Ref) error // Options.MayFollow; may be nil
 
 	// The address resolver and its cache. Only the agent's goroutine uses them.
 	resolver   *resolver
@@ -104,38 +104,38 @@ type Registrar struct {
 	// Its mutex serializes changes to definitions and their checks. Lock it before mu.
 	defining struct {
 		sync.Mutex
-		sources map[string]map[discovery.Ref]ServiceConfig
+		sources map[string]map[registry.Ref]ServiceConfig
 		// The last address resolved for each address setting, such as "iface:eth0".
 		addrs map[string]string
 		// The field holds maps each source of definitions to the reasons that the source passed to
 		// HoldBack.
 		holds map[string]map[string]string
 		// maintenance is the argument of SetMaintenance.
-		maintenance map[discovery.Ref]string
+		maintenance map[registry.Ref]string
 		// The field batches counts the batches that the method Batch has opened and that are still
 		// open. The field "leaving" holds the definitions that were removed while a batch was open.
 		batches int
-		leaving map[discovery.Ref]definition
+		leaving map[registry.Ref]definition
 		// crashes holds the instances whose crashes a source has reported, until they are removed
 		// or return.
-		crashes map[discovery.Ref]crashReport
+		crashes map[registry.Ref]crashReport
 		// passed holds, for each check, when it or what it replaced was last seen to pass. It is
 		// updated whenever the definitions change; see verify.go.
 		passed map[probe.Key]time.Time
 		// changed holds when each instance was added or changed, unless that was during the start.
-		changed map[discovery.Ref]time.Time
+		changed map[registry.Ref]time.Time
 	}
 
 	mu struct { // guards the state shared between the agent's goroutine and Registrar's methods
 		sync.Mutex
 		cfg  Config
-		defs map[discovery.Ref]definition
+		defs map[registry.Ref]definition
 		// nodeDefs holds the node checks by ID.
 		nodeDefs map[string]nodeDefinition
 		// registrants maps each check to the user who defined it. The map is replaced before new
 		// checks start.
 		registrants map[probe.Key]string
-		provided    map[discovery.CheckKind]probeFunc
+		provided    map[registry.CheckKind]probeFunc
 		draining    bool
 		away        bool // set if Drain timed out because the store did not respond
 		spare       bool // the value of agent.spare when the status was published
@@ -168,10 +168,10 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	r := &Registrar{store: opts.Store, logger: opts.Logger, file: file, wake: make(chan struct{}, 1), ended: make(chan struct{})}
 	r.mayFollow, r.observe, r.started = opts.MayFollow, opts.Internal.OnLease, make(chan struct{})
 	r.rights, r.onHeld = opts.Internal.Rights, opts.Internal.OnHeld
-	r.opened, r.mu.cfg, r.mu.provided = time.Now(), cfg, map[discovery.CheckKind]probeFunc{}
-	r.defining.sources, r.defining.addrs = map[string]map[discovery.Ref]ServiceConfig{}, map[string]string{}
-	r.defining.holds, r.defining.leaving = map[string]map[string]string{}, map[discovery.Ref]definition{}
-	r.defining.crashes, r.defining.changed = map[discovery.Ref]crashReport{}, map[discovery.Ref]time.Time{}
+	r.opened, r.mu.cfg, r.mu.provided = time.Now(), cfg, map[registry.CheckKind]probeFunc{}
+	r.defining.sources, r.defining.addrs = map[string]map[registry.Ref]ServiceConfig{}, map[string]string{}
+	r.defining.holds, r.defining.leaving = map[string]map[string]string{}, map[registry.Ref]definition{}
+	r.defining.crashes, r.defining.changed = map[registry.Ref]crashReport{}, map[registry.Ref]time.Time{}
 	r.outcome.Store(new(passOutcome))
 	actx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	r.cancel = cancel
@@ -179,11 +179,13 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		store: opts.Store, file: file, logger: opts.Logger, random: opts.Random, ttl: cfg.Lease.TTL, owner: cfg.Node.Name,
 		// Use the clock too, so that the epoch increases across restarts even if the lease file is
 		// lost.
-		epoch:  max(mem.Epoch+1, uint64(max(0, time.Now().UnixMilli()))),
-		stored: map[discovery.Ref]storedRecord{}, conflicts: map[discovery.Ref]discovery.State{}, logged: map[discovery.Ref]string{},
-		adopted: map[discovery.Ref]bool{}, trackers: map[discovery.Ref]*healthTracker{}, rejected: map[discovery.Ref]*rejection{},
-		draining: opts.ResumeDrain && mem.Draining, nodeAddr: r.nodeAddr, lapses: map[discovery.Ref]time.Time{},
-		awaits: r.Awaits, keepLease: r.observe != nil, holders: map[discovery.Ref]string{}, key: opts.Internal.Key,
+		epoch:     max(mem.Epoch+1, uint64(max(0, time.Now().UnixMilli()))),
+		stored:    map[registry.Ref]storedRecord{},
+		conflicts: map[registry.Ref]registry.State{}, logged: map[registry.Ref]string{},
+		adopted: map[registry.Ref]bool{}, trackers: map[registry.Ref]*healthTracker{},
+		rejected: map[registry.Ref]*rejection{},
+		draining: opts.ResumeDrain && mem.Draining, nodeAddr: r.nodeAddr, lapses: map[registry.Ref]time.Time{},
+		awaits: r.Awaits, keepLease: r.observe != nil, holders: map[registry.Ref]string{}, key: opts.Internal.Key,
 	}
 	r.mu.draining = r.agent.draining
 	r.reports = openReportFile(file, opts.Logger, r.checksToSave, r.wakeAgent)
@@ -261,7 +263,9 @@ func (r *Registrar) run(ctx context.Context) {
 			verifications, r.agent.retryAt = requested, time.Time{}
 			r.agent.retryRejected()
 		}
-		next, done := r.agent.step(ctx, func() map[discovery.Ref]desiredRecord { return r.desiredRecords(draining) }, time.Now)
+		next, done := r.agent.step(ctx, func() map[registry.Ref]desiredRecord {
+			return r.desiredRecords(draining)
+		}, time.Now)
 		if resolveErr != nil { // an address is not available yet
 			next = minTime(next, time.Now().Add(time.Second))
 		}
@@ -322,13 +326,13 @@ func minTime(a, b time.Time) time.Time {
 	return b
 }
 
-func checksOf(defs map[discovery.Ref]definition) map[probe.Key]discovery.Check {
-	out := map[probe.Key]discovery.Check{}
+func checksOf(defs map[registry.Ref]definition) map[probe.Key]registry.Check {
+	out := map[probe.Key]registry.Check{}
 	for ref, d := range defs {
 		for id, c := range d.checks {
 			// The runner distinguishes default thresholds from explicit ones.
 			c.Rise, c.Fall = d.thresholds[id].rise, d.thresholds[id].fall
-			if !d.unresolved || c.Kind == discovery.CheckTTL {
+			if !d.unresolved || c.Kind == registry.CheckTTL {
 				out[probe.Key{Instance: ref, Check: id}] = c
 			}
 		}
@@ -378,14 +382,15 @@ func (r *Registrar) checkChanged(k probe.Key, s probe.State) {
 
 // Report sets the status of a ttl check. With a lease file, the report and its deadline survive a
 // restart, but not a reboot.
-func (r *Registrar) Report(k probe.Key, s discovery.Status, output string) error {
+func (r *Registrar) Report(k probe.Key, s registry.Status, output string) error {
 	before, _ := r.runner.State(k)
 	if err := r.runner.Report(k, s, output); err != nil {
 		return err
 	}
 	r.reports.save(before.Last != s)
 	// A new text alone is not urgent, and some services send one with every report.
-	if before.Output != output && s == discovery.StatusPassing && r.definitions()[k.Instance].checks[k.Check].Consul && !r.textPending.Swap(true) {
+	if before.Output != output && s == registry.StatusPassing &&
+		r.definitions()[k.Instance].checks[k.Check].Consul && !r.textPending.Swap(true) {
 		time.AfterFunc(healthGap, func() {
 			r.textPending.Store(false)
 			r.wakeAgent()

@@ -14,32 +14,32 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // checks is a fake prober with a status per target.
 type checks struct {
 	mu sync.Mutex
-	by map[string]discovery.Status
+	by map[string]registry.Status
 }
 
-func (c *checks) set(target string, s discovery.Status) {
+func (c *checks) set(target string, s registry.Status) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.by == nil {
-		c.by = map[string]discovery.Status{}
+		c.by = map[string]registry.Status{}
 	}
 	c.by[target] = s
 }
 
-func (c *checks) probe(_ context.Context, ch discovery.Check) probe.Result {
+func (c *checks) probe(_ context.Context, ch registry.Check) probe.Result {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if s := c.by[ch.Target]; s != discovery.StatusUnknown {
+	if s := c.by[ch.Target]; s != registry.StatusUnknown {
 		return probe.Result{Status: s, Output: "it is " + s.String()}
 	}
-	return probe.Result{Status: discovery.StatusCritical, Output: "refused"}
+	return probe.Result{Status: registry.StatusCritical, Output: "refused"}
 }
 
 func config(t *testing.T, yaml string) Config {
@@ -122,7 +122,7 @@ func TestServicesWithoutChecksAreRegisteredAtOnceUnderOneLease(t *testing.T) {
 		if f.writes != 1 || f.grants != 1 {
 			t.Fatalf("%d writes, %d leases", f.writes, f.grants)
 		}
-		rec := f.snapshot()[discovery.Ref{NS: "default", Svc: "db", ID: "h1-db"}]
+		rec := f.snapshot()[registry.Ref{NS: "default", Svc: "db", ID: "h1-db"}]
 		if rec.Instance.Owner != "h1" || rec.Instance.Epoch == 0 || rec.Instance.Tags[0] != "primary" || rec.Instance.Endpoints[0].Addr != "10.0.0.1" {
 			t.Fatalf("stored %+v", rec.Instance)
 		}
@@ -154,7 +154,7 @@ func TestStartingReasonIsStoredAndHealthIsWrittenOnlyOnTransitions(t *testing.T)
 	synctest.Test(t, func(t *testing.T) {
 		f, c := newFake(), &checks{}
 		r := start(t, f, c, config(t, checkedConfig))
-		web := discovery.Ref{NS: "default", Svc: "web", ID: "h1-web"}
+		web := registry.Ref{NS: "default", Svc: "web", ID: "h1-web"}
 		pass(time.Minute)
 		if h := f.snapshot()[web].Health; f.view() != "[default/web/h1-web STARTING]" || f.writes != 2 || h.Reason != "waiting for the health check to pass for the first time: refused" {
 			t.Fatalf("%s, %d writes, %+v", f.view(), f.writes, h)
@@ -163,24 +163,25 @@ func TestStartingReasonIsStoredAndHealthIsWrittenOnlyOnTransitions(t *testing.T)
 			t.Fatalf("status %+v", s)
 		}
 		f.set(func(f *fake) { f.writes, f.health = 0, nil })
-		c.set("10.0.0.1:8080", discovery.StatusPassing)
+		c.set("10.0.0.1:8080", registry.StatusPassing)
 		eventually(t, f, "[default/web/h1-web PASSING]", time.Second)
 		pass(time.Minute)
 		if f.writes != 1 {
 			t.Fatalf("%d writes", f.writes)
 		}
-		c.set("10.0.0.1:8080", discovery.StatusCritical)
+		c.set("10.0.0.1:8080", registry.StatusCritical)
 		// The check fails after the number of consecutive failed probes given by its "fall"
 		// setting. There is one probe per interval.
 		eventually(t, f, "[default/web/h1-web CRITICAL]", 3*time.Second+100*time.Millisecond)
 		pass(time.Minute)
-		c.set("10.0.0.1:8080", discovery.StatusWarning)
+		c.set("10.0.0.1:8080", registry.StatusWarning)
 		eventually(t, f, "[default/web/h1-web WARNING]", 2*time.Second+100*time.Millisecond)
 		if f.writes != 3 || fmt.Sprint(f.health) != "[h1-web=CRITICAL h1-web=WARNING]" {
 			t.Fatalf("%d writes, %v", f.writes, f.health)
 		}
 		h := f.snapshot()[web].Health
-		if h.Transitions != 2 || h.Checks["tcp"] != discovery.StatusWarning || h.Reason != "tcp: it is WARNING" || h.SinceUnixMS == 0 {
+		if h.Transitions != 2 || h.Checks["tcp"] != registry.StatusWarning ||
+			h.Reason != "tcp: it is WARNING" || h.SinceUnixMS == 0 {
 			t.Fatalf("health %+v", h)
 		}
 	})
@@ -191,16 +192,16 @@ func TestHealthIsWrittenAtMostOnceASecond(t *testing.T) {
 		f, c := newFake(), &checks{}
 		cfg := config(t, strings.Replace(checkedConfig, "interval: 1s", "interval: 100ms, rise: 1, fall: 1", 1))
 		start(t, f, c, cfg)
-		c.set("10.0.0.1:8080", discovery.StatusPassing)
+		c.set("10.0.0.1:8080", registry.StatusPassing)
 		eventually(t, f, "[default/web/h1-web PASSING]", time.Second)
 		for i := range 100 { // flaps every 100 ms for 10 s
-			c.set("10.0.0.1:8080", []discovery.Status{discovery.StatusCritical, discovery.StatusPassing}[i%2])
+			c.set("10.0.0.1:8080", []registry.Status{registry.StatusCritical, registry.StatusPassing}[i%2])
 			pass(100 * time.Millisecond)
 		}
 		if n := len(f.health); n > 11 {
 			t.Fatalf("%d writes in ten seconds", n)
 		}
-		c.set("10.0.0.1:8080", discovery.StatusPassing)
+		c.set("10.0.0.1:8080", registry.StatusPassing)
 		eventually(t, f, "[default/web/h1-web PASSING]", 1200*time.Millisecond)
 	})
 }
@@ -208,7 +209,7 @@ func TestHealthIsWrittenAtMostOnceASecond(t *testing.T) {
 func TestDrainComesBeforeDeregistration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, c := newFake(), &checks{}
-		c.set("10.0.0.1:8080", discovery.StatusPassing)
+		c.set("10.0.0.1:8080", registry.StatusPassing)
 		r := start(t, f, c, config(t, checkedConfig))
 		eventually(t, f, "[default/web/h1-web PASSING]", 2*time.Second)
 		began := time.Now()
@@ -219,7 +220,7 @@ func TestDrainComesBeforeDeregistration(t *testing.T) {
 			t.Fatalf("while draining: %s", f.view())
 		}
 		// a failing check does not cancel the drain
-		c.set("10.0.0.1:8080", discovery.StatusCritical)
+		c.set("10.0.0.1:8080", registry.StatusCritical)
 		if err := <-done; err != nil || time.Since(began) != 10*time.Second {
 			t.Fatalf("%v after %v", err, time.Since(began))
 		}
@@ -267,7 +268,7 @@ func TestDrainStopsOnCancelOrUnreachableStore(t *testing.T) {
 func TestOlderRegistrarReclaimsInstancesWhenNewerExits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, c := newFake(), &checks{}
-		c.set("10.0.0.1:8080", discovery.StatusPassing)
+		c.set("10.0.0.1:8080", registry.StatusPassing)
 		first := start(t, f, c, config(t, checkedConfig))
 		eventually(t, f, "[default/web/h1-web PASSING]", 2*time.Second)
 		lease := first.Status().Lease
@@ -276,7 +277,7 @@ func TestOlderRegistrarReclaimsInstancesWhenNewerExits(t *testing.T) {
 		// fails.
 		sick := start(t, f, &checks{}, config(t, checkedConfig))
 		pass(time.Minute)
-		web := discovery.Ref{NS: "default", Svc: "web", ID: "h1-web"}
+		web := registry.Ref{NS: "default", Svc: "web", ID: "h1-web"}
 		if s := sick.Status(); f.snapshot()[web].Lease != lease || fmt.Sprint(s.Pending) != "[default/web/h1-web]" || len(s.Blocked) > 0 {
 			t.Fatalf("%s, %+v", f.view(), s)
 		}
@@ -346,8 +347,10 @@ func TestTagWithCommaLogsWarning(t *testing.T) {
 func TestAnInstanceOfAnotherOwnerIsLeftAloneAndTheOthersAreRegistered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake()
-		web := discovery.Ref{NS: "default", Svc: "web", ID: "h1-web"}
-		f.recs[web] = discovery.Record{Ref: web, Rev: 1, Instance: discovery.Instance{ID: "h1-web", NS: "default", Svc: "web", Owner: "h9"}}
+		web := registry.Ref{NS: "default", Svc: "web", ID: "h1-web"}
+		f.recs[web] = registry.Record{
+			Ref: web, Rev: 1, Instance: registry.Instance{ID: "h1-web", NS: "default", Svc: "web", Owner: "h9"},
+		}
 		r := start(t, f, &checks{}, config(t, plainConfig))
 		eventually(t, f, bothUp, 0)
 		if s := r.Status(); s.Ready || fmt.Sprint(s.Blocked) != "[default/web/h1-web]" || fmt.Sprint(s.Registered) != "[default/db/h1-db]" {

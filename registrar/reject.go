@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -44,7 +44,7 @@ func isRejection(err error) bool {
 	case errors.Is(err, sdk.ErrUnauthenticated), errors.Is(err, sdk.ErrTooManyRequests), errors.Is(err, sdk.ErrUnknownOutcome):
 		return false
 	case errors.Is(err, sdk.ErrPermissionDenied), errors.Is(err, sdk.ErrNoSpace),
-		errors.Is(err, discovery.ErrInvalid), errors.Is(err, discovery.ErrContention):
+		errors.Is(err, registry.ErrInvalid), errors.Is(err, registry.ErrContention):
 		return true
 	}
 	code := status.Code(err)
@@ -53,12 +53,12 @@ func isRejection(err error) bool {
 
 // describeRejection returns the message that the log and the status show for a rejected record. The
 // message omits the member's address, so that it is the same for each attempt.
-func describeRejection(ref discovery.Ref, w desiredRecord, err error) string {
+func describeRejection(ref registry.Ref, w desiredRecord, err error) string {
 	cause := err.Error()
 	if e, ok := errors.AsType[*sdk.Error](err); ok {
 		cause = e.Status.Message()
 	}
-	switch service := (discovery.Ref{NS: ref.NS, Svc: ref.Svc}); {
+	switch service := (registry.Ref{NS: ref.NS, Svc: ref.Svc}); {
 	case errors.Is(err, sdk.ErrPermissionDenied) && strings.HasPrefix(cause, reasonedDenial):
 		cause = strings.TrimPrefix(cause, "etcdserver: ")
 	case errors.Is(err, sdk.ErrPermissionDenied):
@@ -79,8 +79,8 @@ func describeRejection(ref discovery.Ref, w desiredRecord, err error) string {
 // the instances responsible, and reports each one to the callback named rejected. Errors other than
 // rejections are returned.
 func (a *agent) isolate(
-	ctx context.Context, refs []discovery.Ref, now func() time.Time,
-	do func([]discovery.Ref) error, rejected func(discovery.Ref, error),
+	ctx context.Context, refs []registry.Ref, now func() time.Time,
+	do func([]registry.Ref) error, rejected func(registry.Ref, error),
 ) error {
 	if len(refs) == 0 {
 		return nil
@@ -127,9 +127,10 @@ const retryBudget = 250 * time.Millisecond
 // is retried in a separate call at the end. If its desired record has changed since the rejection,
 // the instance is treated like any other.
 func (a *agent) write(
-	ctx context.Context, desired map[discovery.Ref]desiredRecord, refs []discovery.Ref, now func() time.Time, do func([]discovery.Ref) error,
+	ctx context.Context, desired map[registry.Ref]desiredRecord,
+	refs []registry.Ref, now func() time.Time, do func([]registry.Ref) error,
 ) error {
-	var fresh, retries []discovery.Ref
+	var fresh, retries []registry.Ref
 	for _, ref := range refs {
 		switch r := a.rejected[ref]; {
 		case r == nil || !r.offered.same(desired[ref]):
@@ -138,11 +139,13 @@ func (a *agent) write(
 			retries = append(retries, ref)
 		}
 	}
-	rejected := func(ref discovery.Ref, err error) { a.reject(ref, desired[ref], err, now()) }
+	rejected := func(ref registry.Ref, err error) { a.reject(ref, desired[ref], err, now()) }
 	if err := a.isolate(ctx, fresh, now, do, rejected); err != nil {
 		return err
 	}
-	slices.SortStableFunc(retries, func(x, y discovery.Ref) int { return a.rejected[x].retryAt.Compare(a.rejected[y].retryAt) })
+	slices.SortStableFunc(retries, func(x, y registry.Ref) int {
+		return a.rejected[x].retryAt.Compare(a.rejected[y].retryAt)
+	})
 	for deadline := now().Add(retryBudget); len(retries) > 0 && now().Before(deadline); retries = retries[1:] {
 		if err := a.isolate(ctx, retries[:1], now, do, rejected); err != nil {
 			return err
@@ -152,7 +155,7 @@ func (a *agent) write(
 }
 
 // reject records a rejection and schedules the next attempt. It logs each cause once.
-func (a *agent) reject(ref discovery.Ref, w desiredRecord, err error, now time.Time) {
+func (a *agent) reject(ref registry.Ref, w desiredRecord, err error, now time.Time) {
 	r := a.rejected[ref]
 	if r == nil {
 		r = &rejection{}
@@ -181,12 +184,13 @@ func (a *agent) retryRejected() {
 // noteStatusStored updates a.stored after Register has failed with err. This is needed because a
 // failed Register can still write something: if a quota rejects the changed record w, the state and
 // health from w are written to the existing record.
-func (a *agent) noteStatusStored(ref discovery.Ref, w desiredRecord, err error) {
+func (a *agent) noteStatusStored(ref registry.Ref, w desiredRecord, err error) {
 	h, stored := a.stored[ref]
-	if !stored || !errors.Is(err, sdk.ErrQuotaExceeded) || errors.Is(err, discovery.ErrRemoved) {
+	if !stored || !errors.Is(err, sdk.ErrQuotaExceeded) || errors.Is(err, registry.ErrRemoved) {
 		return
 	}
-	if in, err := discovery.DecodeInstance(ref, []byte(h.encoded)); err == nil && endpoints(&in) == endpoints(&w.instance) {
+	if in, err := registry.DecodeInstance(ref, []byte(h.encoded)); err == nil &&
+		endpoints(&in) == endpoints(&w.instance) {
 		in.State = w.instance.State
 		h.encoded, h.state, h.health = string(in.EncodeKnown()), in.State, w.health
 		a.stored[ref] = h
@@ -199,16 +203,16 @@ func (a *agent) forgetRejections(p plan) {
 	if len(a.rejected) == 0 {
 		return
 	}
-	needed := map[discovery.Ref]bool{}
+	needed := map[registry.Ref]bool{}
 	for _, ref := range slices.Concat(p.register, p.health, p.deregister) {
 		needed[ref] = true
 	}
-	maps.DeleteFunc(a.rejected, func(ref discovery.Ref, _ *rejection) bool { return !needed[ref] })
+	maps.DeleteFunc(a.rejected, func(ref registry.Ref, _ *rejection) bool { return !needed[ref] })
 }
 
 // The misleading method returns the instances whose update was rejected and whose old record in the
 // store now sends traffic to the wrong place.
-func (a *agent) misleading(desired map[discovery.Ref]desiredRecord) (refs []discovery.Ref) {
+func (a *agent) misleading(desired map[registry.Ref]desiredRecord) (refs []registry.Ref) {
 	for _, ref := range sortedRefs(a.rejected) {
 		h, stored := a.stored[ref]
 		if simbug.On(simbug.FullStoreFreezes) {
@@ -224,8 +228,8 @@ func (a *agent) misleading(desired map[discovery.Ref]desiredRecord) (refs []disc
 // withdraw deregisters each instance for which the store refused to record a failing status, a
 // drain or a new address. Deregistration works even if the store is full, because a full store
 // still accepts deletes. The instances are registered again once the store accepts their records.
-func (a *agent) withdraw(ctx context.Context, desired map[discovery.Ref]desiredRecord, now func() time.Time) error {
-	return a.isolate(ctx, a.misleading(desired), now, func(refs []discovery.Ref) error {
+func (a *agent) withdraw(ctx context.Context, desired map[registry.Ref]desiredRecord, now func() time.Time) error {
+	return a.isolate(ctx, a.misleading(desired), now, func(refs []registry.Ref) error {
 		if err := a.remove(ctx, refs); err != nil {
 			return err
 		}
@@ -233,5 +237,5 @@ func (a *agent) withdraw(ctx context.Context, desired map[discovery.Ref]desiredR
 			a.logger.Warn("deregistered an instance because its new state cannot be stored", "instance", ref.String())
 		}
 		return nil
-	}, func(discovery.Ref, error) {}) // these instances were already reported as rejected and will be retried
+	}, func(registry.Ref, error) {}) // these instances were already reported as rejected and will be retried
 }

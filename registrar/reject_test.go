@@ -10,15 +10,17 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const reportingWeb = "{name: web, checks: [{ttl: 1h, initial: passing}]}"
 
-func reportTo(t *testing.T, r *Registrar, service string, s discovery.Status) {
+func reportTo(t *testing.T, r *Registrar, service string, s registry.Status) {
 	t.Helper()
-	if err := r.Report(probe.Key{Instance: discovery.Ref{NS: "default", Svc: service, ID: "h1-" + service}, Check: "ttl"}, s, ""); err != nil {
+	if err := r.Report(probe.Key{
+		Instance: registry.Ref{NS: "default", Svc: service, ID: "h1-" + service}, Check: "ttl",
+	}, s, ""); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -45,7 +47,7 @@ func TestRejectedInstanceDelaysNoOther(t *testing.T) {
 		"--max-request-bytes": func(s *strictStore) {
 			s.refused["bad"] = status.Error(codes.InvalidArgument, "etcdserver: request is too large")
 		},
-		"kept changing": func(s *strictStore) { s.refused["bad"] = discovery.ErrContention },
+		"kept changing": func(s *strictStore) { s.refused["bad"] = registry.ErrContention },
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newStrictStore()
@@ -57,10 +59,10 @@ func TestRejectedInstanceDelaysNoOther(t *testing.T) {
 			if st := r.Status(); st.Ready || fmt.Sprint(st.Rejected) != "[default/bad/h1-bad]" || len(st.Pending) > 0 || !strings.Contains(st.notReadyReason(), remedy) {
 				t.Fatalf("status %+v", st)
 			}
-			reportTo(t, r, "web", discovery.StatusCritical)
+			reportTo(t, r, "web", registry.StatusCritical)
 			set(t, r, "a", "")
 			eventually(t, s.fake, shown("web CRITICAL"), 0)
-			reportTo(t, r, "web", discovery.StatusPassing)
+			reportTo(t, r, "web", registry.StatusPassing)
 			pass(10 * time.Minute)
 			if s.grants != 1 || s.logged(remedy) != 1 || s.puts > 150 {
 				t.Fatalf("%d leases, %d log lines, %d puts", s.grants, s.logged(remedy), s.puts)
@@ -96,7 +98,7 @@ func TestRevokedGrantMovesTheOthersToANewLease(t *testing.T) {
 		set(t, r, "a", "{name: db}")
 		eventually(t, s.fake, shown("bad PASSING", "db PASSING", "web PASSING"), 0)
 		s.change(func() { s.denied = []string{"bad"} })
-		reportTo(t, r, "web", discovery.StatusWarning)
+		reportTo(t, r, "web", registry.StatusWarning)
 		set(t, r, "a", "")
 		eventually(t, s.fake, shown("bad PASSING", "web WARNING"), 0)
 		eventually(t, s.fake, shown("web WARNING"), DefaultTTL)
@@ -117,8 +119,12 @@ func TestFullStoreDeregistersFailedOrDrainedInstances(t *testing.T) {
 		event         func(*testing.T, *Registrar)
 		during, after string
 	}{
-		"failure":  {func(t *testing.T, r *Registrar) { reportTo(t, r, "web", discovery.StatusCritical) }, shown("db PASSING"), shown("db PASSING", "web CRITICAL")},
-		"warning":  {func(t *testing.T, r *Registrar) { reportTo(t, r, "web", discovery.StatusWarning) }, shown("db PASSING", "web PASSING"), shown("db PASSING", "web WARNING")},
+		"failure": {func(t *testing.T, r *Registrar) {
+			reportTo(t, r, "web", registry.StatusCritical)
+		}, shown("db PASSING"), shown("db PASSING", "web CRITICAL")},
+		"warning": {func(t *testing.T, r *Registrar) {
+			reportTo(t, r, "web", registry.StatusWarning)
+		}, shown("db PASSING", "web PASSING"), shown("db PASSING", "web WARNING")},
 		"new port": {func(t *testing.T, r *Registrar) { set(t, r, "a", strings.Replace(service, "80", "81", 1)) }, shown("db PASSING"), shown("db PASSING", "web PASSING")},
 		"drain": {func(t *testing.T, r *Registrar) {
 			began := time.Now()

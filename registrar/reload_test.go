@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const goodCheck = "checks: [{http: /good}]"
@@ -19,14 +19,14 @@ func webWith(t *testing.T, fields string) Config {
 
 // runWeb runs a service for a minute. Checks of /good pass, those of /slow hang, and others fail.
 func runWeb(t *testing.T, fields string) (*Registrar, *fake) {
-	check := func(ctx context.Context, c discovery.Check) probe.Result {
+	check := func(ctx context.Context, c registry.Check) probe.Result {
 		if strings.Contains(c.Target, "/good") {
-			return probe.Result{Status: discovery.StatusPassing}
+			return probe.Result{Status: registry.StatusPassing}
 		}
 		if strings.Contains(c.Target, "/slow") {
 			<-ctx.Done()
 		}
-		return probe.Result{Status: discovery.StatusCritical, Output: "no good"}
+		return probe.Result{Status: registry.StatusCritical, Output: "no good"}
 	}
 
 	f := newFake()

@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/files/statefile"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const (
@@ -50,13 +50,13 @@ func toSaved(s probe.State, host string) savedCheck {
 
 func (c savedCheck) state() probe.State {
 	s := probe.State{
-		Status: discovery.StatusCritical, Served: c.Served, Decided: c.Decided, Output: c.Output,
+		Status: registry.StatusCritical, Served: c.Served, Decided: c.Decided, Output: c.Output,
 		Since: time.UnixMilli(c.Since), History: c.History,
 	}
 	if c.Deadline != 0 {
 		s.Deadline = time.UnixMilli(c.Deadline)
 	}
-	for _, status := range []discovery.Status{discovery.StatusPassing, discovery.StatusWarning, discovery.StatusUnknown} {
+	for _, status := range []registry.Status{registry.StatusPassing, registry.StatusWarning, registry.StatusUnknown} {
 		if c.Status == status.String() {
 			s.Status = status
 		}

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func leasePath(t *testing.T) string { return filepath.Join(t.TempDir(), "lease.json") }
@@ -40,10 +40,10 @@ func TestTTLDeadlineSurvivesRestarts(t *testing.T) {
 			s, file := newStrictStore(), leasePath(t)
 			r := s.open(t, file, "")
 			set(t, r, "a", job)
-			reportTo(t, r, "job", discovery.StatusWarning)
+			reportTo(t, r, "job", registry.StatusWarning)
 			pass(reportGap / 2)
 			// This status is saved only after a delay.
-			reportTo(t, r, "job", discovery.StatusWarning)
+			reportTo(t, r, "job", registry.StatusWarning)
 			deadline := time.Now().Add(10 * time.Minute)
 			pass(reportGap)
 			crash(t, r)
@@ -65,13 +65,13 @@ func TestServicesAgreeWithTheRegistryWithoutSavedReports(t *testing.T) {
 		s, file := newStrictStore(), leasePath(t)
 		r := s.open(t, file, "")
 		set(t, r, "a", job)
-		reportTo(t, r, "job", discovery.StatusWarning)
+		reportTo(t, r, "job", registry.StatusWarning)
 		eventually(t, s.fake, shown("job WARNING"), time.Second)
 		r.Abandon()
 		noError(t, os.Remove(file+reportsSuffix))
 		r = s.open(t, file, "")
 		set(t, r, "a", job)
-		for _, want := range []discovery.Status{discovery.StatusWarning, discovery.StatusCritical} {
+		for _, want := range []registry.Status{registry.StatusWarning, registry.StatusCritical} {
 			pass(6 * time.Minute)
 			eventually(t, s.fake, shown("job "+want.String()), 0)
 			if got := r.Services()[0].Status(); got != want {
@@ -93,8 +93,8 @@ func TestAliasAwaitsTheSourceOfItsTargetAfterARestart(t *testing.T) {
 		r.Abandon()
 		var done func()
 		r = startInBatch(t, f, c, cfg, func(end func()) { done = end })
-		r.Provide(discovery.CheckAlias, func(context.Context, discovery.Check) probe.Result {
-			return probe.Result{Status: discovery.StatusCritical, NotFound: true}
+		r.Provide(registry.CheckAlias, func(context.Context, registry.Check) probe.Result {
+			return probe.Result{Status: registry.StatusCritical, NotFound: true}
 		})
 		pass(3 * time.Second)
 		eventually(t, f, bothUp, 0)
@@ -111,14 +111,14 @@ func TestRestartRevivesNoTTLCheck(t *testing.T) {
 	const job = "{name: job, checks: [{ttl: 10s, initial: passing}]}"
 	for name, before := range map[string]func(*testing.T, *Registrar){
 		"expired while down": func(t *testing.T, r *Registrar) {
-			reportTo(t, r, "job", discovery.StatusPassing)
+			reportTo(t, r, "job", registry.StatusPassing)
 			crash(t, r)
 			pass(11 * time.Second)
 		},
 		"never reported": func(t *testing.T, r *Registrar) { crash(t, r); pass(11 * time.Second) },
 		"failed": func(t *testing.T, r *Registrar) {
-			reportTo(t, r, "job", discovery.StatusPassing)
-			reportTo(t, r, "job", discovery.StatusCritical)
+			reportTo(t, r, "job", registry.StatusPassing)
+			reportTo(t, r, "job", registry.StatusCritical)
 			crash(t, r)
 		},
 	} {
@@ -167,7 +167,7 @@ func TestDeregistrationForgetsReports(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, file := newStrictStore(), leasePath(t)
 		r := s.open(t, file, job)
-		reportTo(t, r, "job", discovery.StatusPassing)
+		reportTo(t, r, "job", registry.StatusPassing)
 		noError(t, r.Close(t.Context()))
 		s.open(t, file, job)
 		eventually(t, s.fake, shown("job STARTING"), 0)
@@ -233,9 +233,11 @@ func TestNewHistoryGetsANewLeasePromptly(t *testing.T) {
 		// client.
 		lease := r.Status().Lease
 		r.Abandon()
-		other := discovery.Ref{NS: "default", Svc: "other", ID: "h1-other"}
+		other := registry.Ref{NS: "default", Svc: "other", ID: "h1-other"}
 		s.set(func(f *fake) {
-			f.recs = map[discovery.Ref]discovery.Record{other: {Ref: other, Rev: 1, Lease: lease, Instance: discovery.Instance{Owner: "h2"}}}
+			f.recs = map[registry.Ref]registry.Record{
+				other: {Ref: other, Rev: 1, Lease: lease, Instance: registry.Instance{Owner: "h2"}},
+			}
 		})
 		s.change(func() { s.history = "2-3" })
 		r = s.open(t, file, "{name: web}", hour)
@@ -300,7 +302,7 @@ func TestUnwritableStateFileDelaysNothing(t *testing.T) {
 			obstacle := file + suffix + ".tmp"
 			noError(t, os.MkdirAll(filepath.Join(obstacle, "x"), 0o700))
 			r := s.open(t, file, reportingWeb)
-			reportTo(t, r, "web", discovery.StatusWarning)
+			reportTo(t, r, "web", registry.StatusWarning)
 			eventually(t, s.fake, shown("web WARNING"), time.Second)
 			pass(time.Minute)
 			wantProblem(t, r, "free some disk space")
@@ -323,9 +325,9 @@ func TestDefaultNodeName(t *testing.T) {
 		{"h1.example.com", "", "", podHosts, "h1"},
 		{"h1.example.com", "", "h1.example.com", "", "h1"},
 		{"web-0", "set", "web-0", podHosts, "web-0"},
-		{"web-1.4-x", "set", "web-1.4-x", "", discovery.Label("web-1.4-x")},
-		{"web-1.4-x", "set", "", podHosts, discovery.Label("web-1.4-x")},
-		{long[:62], "set", long, podHosts, discovery.Label(long)},
+		{"web-1.4-x", "set", "web-1.4-x", "", registry.Label("web-1.4-x")},
+		{"web-1.4-x", "set", "", podHosts, registry.Label("web-1.4-x")},
+		{long[:62], "set", long, podHosts, registry.Label(long)},
 		{"ip-1.ec2.internal", "set", "", nodeHosts, "ip-1"},
 		{"ip-1.ec2.internal", "set", "agent-x", nodeHosts, "ip-1"},
 		{"web-0.web.shop.svc.cluster.local", "set", "", podHosts, "web-0"},

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )
@@ -21,7 +21,7 @@ func TestARewriteTakesOneLogEntryAndKeepsUnknownFields(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer r.Abandon()
-		key := discovery.Ref{NS: "default", Svc: "web", ID: "h1-web"}.InstanceKey()
+		key := registry.Ref{NS: "default", Svc: "web", ID: "h1-web"}.InstanceKey()
 		setPort := func(port uint32) (stored sdk.KV, entries uint64) {
 			t.Helper()
 			before := member.Node.View().Index

@@ -1,8 +1,8 @@
 package registrar
 
 import (
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // maxSharedServices limits the total number of services that all users may register in one source.
@@ -29,7 +29,7 @@ func checkCount(source string, services []ServiceConfig) error {
 
 // checkShares rejects a new service if the source is full and the user who registers the service
 // would have more than an equal share of the source's services.
-func checkShares(source string, old, next map[discovery.Ref]ServiceConfig) error {
+func checkShares(source string, old, next map[registry.Ref]ServiceConfig) error {
 	if len(next) <= max(maxServices, len(old)) {
 		return nil
 	}
@@ -47,7 +47,7 @@ func checkShares(source string, old, next map[discovery.Ref]ServiceConfig) error
 	return nil
 }
 
-func (r *Registrar) setRegistrants(defs map[discovery.Ref]definition) {
+func (r *Registrar) setRegistrants(defs map[registry.Ref]definition) {
 	registrants := map[probe.Key]string{}
 	for ref, d := range defs {
 		for id, user := range d.definers {

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 )
 
@@ -19,11 +19,11 @@ func withTenants(t *testing.T, test func(*testing.T, *Registrar)) {
 	synctest.Test(t, func(t *testing.T) {
 		r, err := Open(t.Context(), Config{Node: NodeConfig{Name: "h1", Addr: "127.0.0.1"}}, Options{
 			Store: NewStore(membertest.Open(t).Client(t)), Logger: slog.New(slog.DiscardHandler),
-			Probe: func(ctx context.Context, c discovery.Check) probe.Result {
+			Probe: func(ctx context.Context, c registry.Check) probe.Result {
 				if strings.HasSuffix(c.Target, ":1") {
 					<-ctx.Done()
 				}
-				return probe.Result{Status: discovery.StatusPassing}
+				return probe.Result{Status: registry.StatusPassing}
 			},
 		})
 		if err != nil {
@@ -63,7 +63,7 @@ func TestOneUsersSlowProbesDelayNoOtherUser(t *testing.T) {
 			}
 			<-time.After(2 * time.Second)
 		}
-		if s := r.Services()[0]; s.Registrant != "ann" || s.Status() != discovery.StatusPassing {
+		if s := r.Services()[0]; s.Registrant != "ann" || s.Status() != registry.StatusPassing {
 			t.Errorf("ann's service: %+v", s)
 		}
 	})
@@ -71,8 +71,8 @@ func TestOneUsersSlowProbesDelayNoOtherUser(t *testing.T) {
 
 func TestAnotherUsersIDCapturesNeitherAnAliasNorAHeartbeat(t *testing.T) {
 	withTenants(t, func(t *testing.T, r *Registrar) {
-		r.Provide(discovery.CheckAlias, func(_ context.Context, c discovery.Check) probe.Result {
-			return probe.Result{Status: discovery.StatusWarning, NotFound: c.Target != "remote"}
+		r.Provide(registry.CheckAlias, func(_ context.Context, c registry.Check) probe.Result {
+			return probe.Result{Status: registry.StatusWarning, NotFound: c.Target != "remote"}
 		})
 		beat := CheckConfig{ID: "beat", TTL: time.Hour}
 		services := []ServiceConfig{
@@ -87,8 +87,12 @@ func TestAnotherUsersIDCapturesNeitherAnAliasNorAHeartbeat(t *testing.T) {
 			t.Fatal(err)
 		}
 		<-time.After(3 * time.Second)
-		for id, want := range map[string]discovery.Status{"a": discovery.StatusCritical, "b": discovery.StatusWarning, "c": discovery.StatusPassing} {
-			if got := r.Checks()[probe.Key{Instance: discovery.Ref{NS: "default", Svc: "proxy", ID: "h1-proxy"}, Check: id}]; got.Status != want {
+		for id, want := range map[string]registry.Status{
+			"a": registry.StatusCritical, "b": registry.StatusWarning, "c": registry.StatusPassing,
+		} {
+			if got := r.Checks()[probe.Key{
+				Instance: registry.Ref{NS: "default", Svc: "proxy", ID: "h1-proxy"}, Check: id,
+			}]; got.Status != want {
 				t.Errorf("alias %s: got %+v; want %v", id, got, want)
 			}
 		}

@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/parse"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // sourceGrace is how long a restarted registrar waits for each source's first call of Set.
@@ -35,7 +35,7 @@ func (r *Registrar) Set(source string, services []ServiceConfig) error {
 // SetAfterCrash is like [Registrar.Set], but also names the instances that are missing from
 // services because their programs crashed. The cluster reports an outage if such an instance was
 // the last of its service. Instances that are still defined, or are not registered, are ignored.
-func (r *Registrar) SetAfterCrash(source string, services []ServiceConfig, crashed []discovery.Ref) error {
+func (r *Registrar) SetAfterCrash(source string, services []ServiceConfig, crashed []registry.Ref) error {
 	return r.SetAfterFailedStart(source, services, crashed, nil)
 }
 
@@ -43,7 +43,7 @@ func (r *Registrar) SetAfterCrash(source string, services []ServiceConfig, crash
 // that may have crashed before they were registered. Each that is not registered appears in the
 // registry as starting, without ports, and is at once removed as crashed. Pass a crash only once.
 func (r *Registrar) SetAfterFailedStart(
-	source string, services []ServiceConfig, crashed []discovery.Ref, failed []ServiceConfig,
+	source string, services []ServiceConfig, crashed []registry.Ref, failed []ServiceConfig,
 ) error {
 	if source == "" {
 		return invalid("a source name is required")
@@ -54,7 +54,7 @@ func (r *Registrar) SetAfterFailedStart(
 	if err := checkCount(source, services); err != nil {
 		return err
 	}
-	next := make(map[discovery.Ref]ServiceConfig, len(services))
+	next := make(map[registry.Ref]ServiceConfig, len(services))
 	for _, s := range services {
 		ref, err := r.vet(source, &s)
 		if err != nil {
@@ -90,7 +90,7 @@ func (r *Registrar) SetAfterFailedStart(
 // warnAboutNames logs the names that are probably mistyped.
 func (r *Registrar) warnAboutNames(services ...ServiceConfig) {
 	for _, s := range services {
-		name := strings.TrimSuffix(s.Name+"."+s.NS, "."+discovery.DefaultNamespace)
+		name := strings.TrimSuffix(s.Name+"."+s.NS, "."+registry.DefaultNamespace)
 		if warning := parse.FullWidthName(strings.TrimSuffix(name, ".")); warning != "" {
 			r.logger.Warn(warning)
 		}
@@ -122,7 +122,7 @@ func (r *Registrar) starting() bool { return !chanutil.IsClosed(r.started) }
 
 // withLeaving returns defs plus the definitions that were removed during a batch of changes and are
 // kept until the batch ends. The caller holds r.defining.
-func (r *Registrar) withLeaving(defs map[discovery.Ref]definition) map[discovery.Ref]definition {
+func (r *Registrar) withLeaving(defs map[registry.Ref]definition) map[registry.Ref]definition {
 	if len(r.defining.leaving) == 0 {
 		return defs
 	}
@@ -148,10 +148,10 @@ func (r *Registrar) HoldBack(source string, reasons map[string]string) error {
 }
 
 // holdReason returns why an instance is held back, or "". The caller holds r.defining.
-func (r *Registrar) holdReason(in *discovery.Instance) (reason string) {
+func (r *Registrar) holdReason(in *registry.Instance) (reason string) {
 	for source, reasons := range r.defining.holds {
 		for id, text := range reasons {
-			if source != in.Source && (id == in.OriginalID || id == in.ID || discovery.LocalID(in.Node, id) == in.ID) {
+			if source != in.Source && (id == in.OriginalID || id == in.ID || registry.LocalID(in.Node, id) == in.ID) {
 				reason = max(reason, text) // if several reasons apply, always pick the same one
 			}
 		}
@@ -161,14 +161,14 @@ func (r *Registrar) holdReason(in *discovery.Instance) (reason string) {
 
 // Vet returns the name under which Set would register a service, or the error that Set would
 // return. A source can use it to skip one invalid service and keep the others.
-func (r *Registrar) Vet(source string, s ServiceConfig) (discovery.Ref, error) {
+func (r *Registrar) Vet(source string, s ServiceConfig) (registry.Ref, error) {
 	r.defining.Lock()
 	defer r.defining.Unlock()
 	return r.vet(source, &s)
 }
 
 // vet normalizes and validates s. The caller holds r.defining.
-func (r *Registrar) vet(source string, s *ServiceConfig) (discovery.Ref, error) {
+func (r *Registrar) vet(source string, s *ServiceConfig) (registry.Ref, error) {
 	cfg := r.Config()
 	s.normalize(cfg.Node.Name)
 	ref := s.ref(cfg.Node.Name)
@@ -184,13 +184,13 @@ func (r *Registrar) vet(source string, s *ServiceConfig) (discovery.Ref, error) 
 		err = fmt.Errorf("%s is %w by the source %q: use a different id", ref, ErrDuplicate, other.source())
 	}
 	if err != nil {
-		return ref, invalid("service %q: %w", probe.Clip(s.Name, discovery.MaxText), err)
+		return ref, invalid("service %q: %w", probe.Clip(s.Name, registry.MaxText), err)
 	}
 	return ref, nil
 }
 
 // definitions returns the current definitions. The map is immutable.
-func (r *Registrar) definitions() map[discovery.Ref]definition {
+func (r *Registrar) definitions() map[registry.Ref]definition {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.mu.defs
@@ -204,7 +204,7 @@ func (r *Registrar) rebuildDefinitions() error { return r.rebuildWith(r.nodeDefi
 // rebuildWith is like rebuildDefinitions, but also replaces the node checks.
 func (r *Registrar) rebuildWith(nodeDefs map[string]nodeDefinition) error {
 	cfg := r.Config()
-	defs := map[discovery.Ref]definition{}
+	defs := map[registry.Ref]definition{}
 	var errs []error
 	add := func(source string, s ServiceConfig) {
 		d, err := r.defineService(&cfg, source, r.withMaintenance(s, cfg.Node.Name))
@@ -310,11 +310,11 @@ func (r *Registrar) nodeAddr() (string, error) {
 }
 
 // desiredRecords returns the current desired state. Only the agent's goroutine may call it.
-func (r *Registrar) desiredRecords(draining bool) map[discovery.Ref]desiredRecord {
+func (r *Registrar) desiredRecords(draining bool) map[registry.Ref]desiredRecord {
 	r.defining.Lock() // keeps the definitions consistent with the check states
 	defer r.defining.Unlock()
 	a, defs, states := r.agent, r.withLeaving(r.definitions()), r.runner.States()
-	maps.DeleteFunc(a.adopted, func(ref discovery.Ref, _ bool) bool { return a.stored[ref].outdated(defs[ref], states) })
+	maps.DeleteFunc(a.adopted, func(ref registry.Ref, _ bool) bool { return a.stored[ref].outdated(defs[ref], states) })
 	for ref, refusal := range a.rejected {
 		if t := a.trackers[ref]; t != nil && (refusal.noSpace || refusal.overQuota) {
 			t.reason.short = true
@@ -335,7 +335,7 @@ func (r *Registrar) desiredRecords(draining bool) map[discovery.Ref]desiredRecor
 		w.instance.StartUnixMS = t.start
 		out[ref] = w
 	}
-	inherited := map[discovery.Ref]*discovery.Health{}
+	inherited := map[registry.Ref]*registry.Health{}
 	for ref, h := range a.stored {
 		if w := out[ref]; w.undecided {
 			if out[ref] = w.overAdopted(h, a.rebooted); out[ref].pending || out[ref].health == h.health {
@@ -350,7 +350,7 @@ func (r *Registrar) desiredRecords(draining bool) map[discovery.Ref]desiredRecor
 		if h, ok := a.stored[ref]; ok {
 			stored = &h
 		}
-		if r.starting() && (stored == nil || stored.state == discovery.StateDraining) {
+		if r.starting() && (stored == nil || stored.state == registry.StateDraining) {
 			w.pending = true // a source that starts later may have a failing node check, or a maintenance
 		}
 		w.addNodeChecks(nodeChecks, stored, r.defining.batches > 0)
@@ -364,10 +364,12 @@ func (r *Registrar) desiredRecords(draining bool) map[discovery.Ref]desiredRecor
 		if _, defined := defs[ref]; defined || !r.awaits(h.source) && r.defining.batches == 0 {
 			continue
 		}
-		in, err := discovery.DecodeInstance(ref, []byte(h.encoded))
+		in, err := registry.DecodeInstance(ref, []byte(h.encoded))
 		// Used only while draining; otherwise the record is not written.
-		in.State = discovery.StateDraining
-		out[ref] = desiredRecord{instance: in, health: h.health, pending: err != nil || !draining || h.state == discovery.StateStarting}
+		in.State = registry.StateDraining
+		out[ref] = desiredRecord{
+			instance: in, health: h.health, pending: err != nil || !draining || h.state == registry.StateStarting,
+		}
 	}
 	for ref, h := range a.stored {
 		if w := out[ref]; w.pending {

@@ -9,9 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/files/yamlfile"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const bareConfig = "node: {name: h1, addr: 10.0.0.1}\n"
@@ -80,7 +80,7 @@ func TestRestartChangesNothingUntilSourcesAndChecksReport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, c, cfg := newFake(), &checks{}, config(t, bareConfig)
 		cfg.Lease.File = filepath.Join(t.TempDir(), "lease")
-		c.set("10.0.0.1:80", discovery.StatusPassing)
+		c.set("10.0.0.1:80", registry.StatusPassing)
 		r := start(t, f, c, cfg)
 		set(t, r, "late", late)
 		set(t, r, "never", "{name: gone}")
@@ -109,7 +109,7 @@ func TestRestartChangesNothingUntilSourcesAndChecksReport(t *testing.T) {
 func TestAChangedCheckTakesNothingOutOfTrafficBeforeItHasRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, c := newFake(), &checks{}
-		c.set("10.0.0.1:80", discovery.StatusPassing)
+		c.set("10.0.0.1:80", registry.StatusPassing)
 		r := start(t, f, c, config(t, bareConfig))
 		set(t, r, "a", `{name: web, checks: [{tcp: "10.0.0.1:80"}]}`)
 		eventually(t, f, shown("web PASSING"), time.Second)
@@ -127,9 +127,9 @@ func TestALongFailureDeregistersUntilRecoveryAndAnAliasFollows(t *testing.T) {
 		r := start(t, f, c, config(t, bareConfig))
 		set(t, r, "a", `{name: db, deregister_after: 1m, checks: [{tcp: "10.0.0.1:80", interval: 1s}]}, {name: proxy, checks: [{alias: db}]}`)
 		for range 2 {
-			c.set("10.0.0.1:80", discovery.StatusPassing)
+			c.set("10.0.0.1:80", registry.StatusPassing)
 			eventually(t, f, shown("db PASSING", "proxy PASSING"), 5*time.Second)
-			c.set("10.0.0.1:80", discovery.StatusCritical)
+			c.set("10.0.0.1:80", registry.StatusCritical)
 			pass(5 * time.Second)
 			throughout(t, f, shown("db CRITICAL", "proxy CRITICAL"), 50*time.Second)
 			eventually(t, f, shown("proxy CRITICAL"), 20*time.Second)
@@ -145,21 +145,21 @@ func TestFlapIsDampedAndRewritesNoSibling(t *testing.T) {
 		f := newFake()
 		r := start(t, f, &checks{}, config(t, bareConfig))
 		const both = "{name: db, checks: [{ttl: 1h, initial: passing}]}, {name: web, checks: [{ttl: 1h, damp: 1m}]}"
-		report := func(s discovery.Status) {
+		report := func(s registry.Status) {
 			set(t, r, "a", both)
-			r.Report(probe.Key{Instance: discovery.Ref{NS: "default", Svc: "web", ID: "h1-web"}, Check: "ttl"}, s, "")
+			r.Report(probe.Key{Instance: registry.Ref{NS: "default", Svc: "web", ID: "h1-web"}, Check: "ttl"}, s, "")
 			pass(10 * time.Second)
 		}
 		for range 100 {
-			report(discovery.StatusPassing)
-			report(discovery.StatusCritical)
+			report(registry.StatusPassing)
+			report(registry.StatusCritical)
 		}
-		if db := f.snapshot()[discovery.Ref{NS: "default", Svc: "db", ID: "h1-db"}]; db.Rev != 1 || len(f.health) != 5 {
+		if db := f.snapshot()[registry.Ref{NS: "default", Svc: "db", ID: "h1-db"}]; db.Rev != 1 || len(f.health) != 5 {
 			t.Errorf("db is at revision %d; health writes: %v", db.Rev, f.health)
 		}
 		for range 7 {
 			eventually(t, f, shown("db PASSING", "web CRITICAL"), 0)
-			report(discovery.StatusPassing)
+			report(registry.StatusPassing)
 		}
 		eventually(t, f, shown("db PASSING", "web PASSING"), 0)
 	})

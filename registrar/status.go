@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // Status describes the state of a registrar. Instances are listed as ns/svc/id, sorted.
@@ -54,13 +54,13 @@ func (r *Registrar) publish(drained bool, resolveErr error) {
 		s.Lease = 0
 	}
 	for ref, h := range a.stored {
-		if h.state != discovery.StateStarting {
+		if h.state != registry.StateStarting {
 			s.Registered = append(s.Registered, ref.String())
 		}
 	}
 	holders := map[string]string{}
 	for ref, offered := range a.conflicts {
-		if offered != discovery.StateStarting {
+		if offered != registry.StateStarting {
 			s.Blocked = append(s.Blocked, ref.String())
 			if holder := a.holders[ref]; holder != "" && holder != a.owner {
 				holders[ref.String()] = holder
@@ -95,7 +95,8 @@ func (r *Registrar) publish(drained bool, resolveErr error) {
 		offered, refused := a.conflicts[ref]
 		t := a.trackers[ref]
 		unproven := a.rebooted && t != nil && !t.passedOnce && h.health != nil && !h.health.Status.Serving()
-		if !ok && !refused && a.rejected[ref] == nil || unproven || h.state == discovery.StateStarting || offered == discovery.StateStarting {
+		if !ok && !refused && a.rejected[ref] == nil || unproven ||
+			h.state == registry.StateStarting || offered == registry.StateStarting {
 			s.Pending = append(s.Pending, ref.String())
 		}
 		ready = ready && ok && (len(d.checks) == 0 && h.health == nil || h.health != nil && h.health.Status.Serving())

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/pulse"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -21,11 +21,11 @@ type Store interface {
 	// Keys lists the keys that the lease holds.
 	Keys(ctx context.Context, lease int64) ([]string, error)
 	Revoke(ctx context.Context, lease int64) error
-	// The remaining methods behave like those of discovery.Registry.
-	Register(ctx context.Context, lease int64, regs ...discovery.Registration) error
-	SetHealth(ctx context.Context, lease int64, health map[discovery.Ref]discovery.Health) error
-	Deregister(ctx context.Context, lease int64, refs ...discovery.Ref) error
-	Fetch(ctx context.Context, refs ...discovery.Ref) (map[discovery.Ref]discovery.Record, error)
+	// The remaining methods behave like those of registry.Registry.
+	Register(ctx context.Context, lease int64, regs ...registry.Registration) error
+	SetHealth(ctx context.Context, lease int64, health map[registry.Ref]registry.Health) error
+	Deregister(ctx context.Context, lease int64, refs ...registry.Ref) error
+	Fetch(ctx context.Context, refs ...registry.Ref) (map[registry.Ref]registry.Record, error)
 }
 
 // MemberLister is an optional interface of a [Store]. The result of [NewStore] implements it.
@@ -44,23 +44,23 @@ func memberURLs(ctx context.Context, s Store) ([]string, error) {
 
 // NewStore returns a Store that uses c. The registrar does not close c.
 func NewStore(c *sdk.Client) Store {
-	return clientStore{discovery.NewRegistry(discovery.RegistryConfig{Store: c}), c, new(pulse.MemberCache[[]sdk.Member])}
+	return clientStore{registry.New(registry.Config{Store: c}), c, new(pulse.MemberCache[[]sdk.Member])}
 }
 
 type clientStore struct {
-	*discovery.Registry
+	*registry.Registry
 	client  *sdk.Client
 	members *pulse.MemberCache[[]sdk.Member]
 }
 
 // register is like s.Register. If that takes a single transaction, it also returns its revision.
-func register(ctx context.Context, s Store, lease int64, regs []discovery.Registration) (rev int64, err error) {
+func register(ctx context.Context, s Store, lease int64, regs []registry.Registration) (rev int64, err error) {
 	own, ok := s.(clientStore)
 	if !ok {
 		return 0, s.Register(ctx, lease, regs...)
 	}
-	counted := &countingStore{Noted: discovery.Noted{Store: own.client}}
-	err = discovery.NewRegistry(discovery.RegistryConfig{Store: counted}).Register(ctx, lease, regs...)
+	counted := &countingStore{Noted: registry.Noted{Store: own.client}}
+	err = registry.New(registry.Config{Store: counted}).Register(ctx, lease, regs...)
 	if counted.txns == 1 {
 		rev = counted.Rev
 	}
@@ -68,7 +68,7 @@ func register(ctx context.Context, s Store, lease int64, regs []discovery.Regist
 }
 
 type countingStore struct {
-	discovery.Noted
+	registry.Noted
 	txns int
 }
 
@@ -99,7 +99,7 @@ func (s clientStore) Members(ctx context.Context) (urls []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return discovery.Whereabouts(members)
+	return registry.Whereabouts(members)
 }
 
 // History returns the history ID that the client is bound to, or "" while it is unknown.

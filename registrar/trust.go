@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // Trust limits the targets and kinds of a service's checks.
@@ -75,7 +75,7 @@ func (c *Config) confine(s *ServiceConfig, d definition) error {
 
 // explicitHost returns the host that a check's target names. It returns "" if the target is only a
 // path or a port name, because such a target refers to the instance's own address.
-func explicitHost(given CheckConfig, ch discovery.Check) string {
+func explicitHost(given CheckConfig, ch registry.Check) string {
 	if given.HTTP != "" && given.HTTP[0] != '/' {
 		if u, err := url.Parse(ch.Target); err == nil && u.Hostname() != "" {
 			return u.Hostname()

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const (
@@ -91,7 +91,7 @@ func (r *Registrar) listUnverified(since time.Time) (failures, refused, pending 
 
 // notePassing updates r.defining.passed before the given checks and instances replace the current
 // ones. The caller holds r.defining.
-func (r *Registrar) notePassing(checks map[probe.Key]discovery.Check, next map[discovery.Ref]definition) {
+func (r *Registrar) notePassing(checks map[probe.Key]registry.Check, next map[registry.Ref]definition) {
 	now, states := time.Now(), r.runner.States()
 	lastPassed := func(key probe.Key) time.Time {
 		switch s := states[key]; {
@@ -104,13 +104,13 @@ func (r *Registrar) notePassing(checks map[probe.Key]discovery.Check, next map[d
 	}
 
 	// An instance that is being removed is also listed without its ID, which may be what changes.
-	healthy := map[discovery.Ref]time.Time{}
+	healthy := map[registry.Ref]time.Time{}
 	for ref, d := range r.withLeaving(r.definitions()) {
 		healthy[ref] = now
 		for id := range d.checks {
 			healthy[ref] = minTime(healthy[ref], lastPassed(probe.Key{Instance: ref, Check: id}))
 		}
-		service := discovery.Ref{NS: ref.NS, Svc: ref.Svc}
+		service := registry.Ref{NS: ref.NS, Svc: ref.Svc}
 		if _, stays := next[ref]; !stays && healthy[ref].After(healthy[service]) {
 			healthy[service] = healthy[ref]
 		}
@@ -121,7 +121,7 @@ func (r *Registrar) notePassing(checks map[probe.Key]discovery.Check, next map[d
 		_, sameCheck := states[key]
 		_, sameInstance := healthy[key.Instance]
 		switch {
-		case c.Kind == discovery.CheckTTL:
+		case c.Kind == registry.CheckTTL:
 		case sameCheck:
 			passed[key] = lastPassed(key)
 		case sameInstance:
@@ -129,7 +129,7 @@ func (r *Registrar) notePassing(checks map[probe.Key]discovery.Check, next map[d
 		case key.Instance.NS == nodeNamespace && !r.starting():
 			passed[key] = now // it counts for every instance
 		default:
-			passed[key] = healthy[discovery.Ref{NS: key.Instance.NS, Svc: key.Instance.Svc}]
+			passed[key] = healthy[registry.Ref{NS: key.Instance.NS, Svc: key.Instance.Svc}]
 		}
 	}
 	r.defining.passed = passed

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -21,18 +21,18 @@ const verifyStoreTimeout = 10 * time.Second
 // A passOutcome says what the cluster refused in a pass of the agent. It is immutable.
 type passOutcome struct {
 	verifications int64 // the value of Registrar.verifications when the pass began
-	refusals      map[discovery.Ref]string
+	refusals      map[registry.Ref]string
 	err           error // a refusal that concerns all instances
 }
 
 // noteChanges updates r.defining.changed before next replaces the current definitions. The caller
 // holds r.defining.
-func (r *Registrar) noteChanges(next map[discovery.Ref]definition) {
+func (r *Registrar) noteChanges(next map[registry.Ref]definition) {
 	if r.starting() {
 		return
 	}
 	now, current := time.Now(), r.withLeaving(r.definitions())
-	maps.DeleteFunc(r.defining.changed, func(ref discovery.Ref, at time.Time) bool {
+	maps.DeleteFunc(r.defining.changed, func(ref registry.Ref, at time.Time) bool {
 		_, defined := current[ref]
 		return !defined || now.Sub(at) > verifyWindow
 	})
@@ -48,12 +48,12 @@ func (r *Registrar) noteChanges(next map[discovery.Ref]definition) {
 }
 
 // listChanged returns the recently changed instances of the configuration and the sources.
-func (r *Registrar) listChanged(sources []string) []discovery.Ref {
+func (r *Registrar) listChanged(sources []string) []registry.Ref {
 	r.defining.Lock()
 	defer r.defining.Unlock()
 
 	defs := r.definitions()
-	return slices.DeleteFunc(sortedRefs(r.defining.changed), func(ref discovery.Ref) bool {
+	return slices.DeleteFunc(sortedRefs(r.defining.changed), func(ref registry.Ref) bool {
 		d, defined := defs[ref]
 		covered := d.instance.Source == "" || slices.Contains(sources, d.instance.Source)
 		return !defined || !covered || time.Since(r.defining.changed[ref]) > verifyWindow
@@ -103,10 +103,10 @@ func (r *Registrar) publishOutcome(verifications int64) {
 		return
 	}
 
-	refusals := map[discovery.Ref]string{}
+	refusals := map[registry.Ref]string{}
 	for ref, offered := range a.conflicts {
 		// A starting instance replaces an earlier registrar's record once its checks pass.
-		if offered != discovery.StateStarting || a.holders[ref] != a.owner {
+		if offered != registry.StateStarting || a.holders[ref] != a.owner {
 			refusals[ref] = fmt.Sprintf("%s is held by another registrar: %s", ref, duplicateRemedy)
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -64,11 +64,11 @@ func TestVerifyCoversNodeChecks(t *testing.T) {
 func TestVerifyCoversAnApplicationThatHasJustBeenRestarted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var stopped atomic.Bool
-		check := func(ctx context.Context, c discovery.Check) probe.Result {
+		check := func(ctx context.Context, c registry.Check) probe.Result {
 			if stopped.Load() {
 				return (&probe.Prober{Dial: refuse}).Probe(ctx, c)
 			}
-			return probe.Result{Status: discovery.StatusPassing}
+			return probe.Result{Status: registry.StatusPassing}
 		}
 		f := newFake()
 		r, err := Open(t.Context(), webWith(t, "checks: [{tcp: http}]"), Options{Store: f, Probe: check})
@@ -89,19 +89,19 @@ func TestVerifyReloadWaitsWhileConnectionsAreRefused(t *testing.T) {
 	const timeout = 30 * time.Second
 	for name, c := range map[string]struct {
 		listensAfter time.Duration
-		then         discovery.Status
+		then         registry.Status
 		want         string
 	}{
-		"a slow start":   {4 * time.Second, discovery.StatusPassing, ""},
-		"a wrong answer": {4 * time.Second, discovery.StatusCritical, "answered"},
-		"a wrong port":   {time.Hour, discovery.StatusPassing, "refused"},
+		"a slow start":   {4 * time.Second, registry.StatusPassing, ""},
+		"a wrong answer": {4 * time.Second, registry.StatusCritical, "answered"},
+		"a wrong port":   {time.Hour, registry.StatusPassing, "refused"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			reloadAt := time.Now().Add(time.Minute)
-			check := func(ctx context.Context, check discovery.Check) probe.Result {
+			check := func(ctx context.Context, check registry.Check) probe.Result {
 				switch {
 				case !strings.HasSuffix(check.Target, ":81"):
-					return probe.Result{Status: discovery.StatusPassing}
+					return probe.Result{Status: registry.StatusPassing}
 				case time.Since(reloadAt) < c.listensAfter:
 					return (&probe.Prober{Dial: refuse}).Probe(ctx, check)
 				}

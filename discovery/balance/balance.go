@@ -16,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -30,10 +31,10 @@ type Config struct {
 	Client *sdk.Client
 	// Locality is the location of this program. Instances in its zone are preferred.
 	Locality discovery.Locality
-	// Policy is the policy for services that set none, one of discovery.LBPolicies. The default is
-	// p2c.
+	// Policy is the policy for services that set none, one of those in the package comment. The
+	// default is p2c.
 	Policy string
-	// Zone is the DNS zone of service names. The default is discovery.DefaultZone.
+	// Zone is the DNS zone of service names. The default is "muster.internal.".
 	Zone string
 	// Follow selects how much of the registry the balancer keeps. The default, catalog.FollowAll,
 	// can find any service while the store is unreachable. With catalog.FollowUsed, the balancer
@@ -72,7 +73,7 @@ type Balancer struct {
 // until the registry has been loaded, or fail if the client is not allowed to read it.
 func Open(ctx context.Context, cfg Config) (*Balancer, error) {
 	b := &Balancer{cfg: cfg}
-	b.cfg.Zone = cmp.Or(cfg.Zone, discovery.DefaultZone)
+	b.cfg.Zone = cmp.Or(cfg.Zone, registry.DefaultZone)
 	b.suffix = "." + strings.TrimSuffix(strings.ToLower(b.cfg.Zone), ".")
 	b.mu.targets = map[Target]*target{}
 	named, err := parseTopics(cfg.Services)
@@ -233,7 +234,7 @@ func (t *target) fillLocked(g *group, found listeners, cfg Config, old roster) {
 	t.mu.roster.enter(found, old)
 	for i, at := range found {
 		o := placement{weight: max(float64(i.Weight(at)), leastWeight), priority: i.Instance.PriorityOrDefault(), distance: distance(&cfg.Locality, &i.Instance.Locality)}
-		if i.Serving || i.Status == discovery.StatusCritical || i.Status == discovery.StatusSuspect {
+		if i.Serving || i.Status == registry.StatusCritical || i.Status == registry.StatusSuspect {
 			g.totalWeight[o.distance] += o.weight
 		}
 		if !i.Serving {
@@ -260,7 +261,7 @@ func (t Target) noInstanceError(cause error) error {
 	return fmt.Errorf("%w: %s", ErrNoInstance, t)
 }
 
-func distance(from, to *discovery.Locality) int {
+func distance(from *discovery.Locality, to *registry.Locality) int {
 	switch {
 	case from.Zone == "" && from.Region == "", from.Zone != "" && from.Zone == to.Zone && from.Region == to.Region:
 		return 0
@@ -270,7 +271,7 @@ func distance(from, to *discovery.Locality) int {
 	return 2
 }
 
-func address(e *discovery.Endpoint) string {
+func address(e *registry.Endpoint) string {
 	return net.JoinHostPort(e.Addr, strconv.FormatUint(uint64(e.Port), 10))
 }
 
@@ -301,12 +302,12 @@ func Lookup(ctx context.Context, c *sdk.Client, of string) ([]string, error) {
 		return nil, err
 	}
 	t.ports = namedPort
-	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: c})
-	policy, _, err := registry.GetService(ctx, t.NS, t.Service)
+	reg := registry.New(registry.Config{Store: c})
+	policy, _, err := reg.GetService(ctx, t.NS, t.Service)
 	if err != nil {
 		return nil, err
 	}
-	records, rev, err := registry.List(ctx, t.NS, t.Service)
+	records, rev, err := reg.List(ctx, t.NS, t.Service)
 	if err != nil {
 		return nil, err
 	}

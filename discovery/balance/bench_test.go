@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/balance"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -29,16 +29,16 @@ func BenchmarkCall(b *testing.B) {
 			b.Fatal(err)
 		}
 		go server.Serve(l)
-		at := discovery.Endpoint{Addr: "127.0.0.1", Port: uint32(l.Addr().(*net.TCPAddr).Port)}
-		in := discovery.Instance{Svc: "web", ID: fmt.Sprint("i", i), Endpoints: []discovery.Endpoint{at}}
-		registry := discovery.NewRegistry(discovery.RegistryConfig{Store: c})
-		if err := registry.Register(b.Context(), 0, discovery.Registration{Instance: in}); err != nil {
+		at := registry.Endpoint{Addr: "127.0.0.1", Port: uint32(l.Addr().(*net.TCPAddr).Port)}
+		in := registry.Instance{Svc: "web", ID: fmt.Sprint("i", i), Endpoints: []registry.Endpoint{at}}
+		reg := registry.New(registry.Config{Store: c})
+		if err := reg.Register(b.Context(), 0, registry.Registration{Instance: in}); err != nil {
 			b.Fatal(err)
 		}
 	}
 
 	ctx := balance.WithKey(b.Context(), "key")
-	for _, policy := range discovery.LBPolicies {
+	for _, policy := range registry.LBPolicies {
 		lb, err := balance.Open(ctx, balance.Config{Client: c, Policy: policy})
 		if err != nil {
 			b.Fatal(err)

@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	"google.golang.org/grpc/resolver"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/partialtest"
 	"github.com/musterhq/muster/sdk"
@@ -40,7 +40,7 @@ func TestMissingPermissionIsReportedUntilItIsGranted(t *testing.T) {
 				t.Errorf("%v: gRPC got %v, want ErrPermissionDenied", scope, err)
 			}
 
-			membertest.Grant(t, root, "app", authpb.Permission_READ, discovery.Prefix)
+			membertest.Grant(t, root, "app", authpb.Permission_READ, registry.Prefix)
 			if got := <-conn.told; got != "10.0.0.1:80" {
 				t.Errorf("%v: after the grant, gRPC got %v", scope, got)
 			}

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/attributes"
 	"google.golang.org/grpc/resolver"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // GRPC returns the options that let grpc.NewClient resolve targets such as muster:///web?port=grpc
@@ -70,7 +70,7 @@ func (u resolverBuilder) Build(t resolver.Target, cc resolver.ClientConn, _ reso
 // dnsNames returns the names of t's service: its full name, and the short one if it has that.
 func (b *Balancer) dnsNames(t Target) []string {
 	names := []string{t.Service + "." + t.NS + ".svc" + b.suffix}
-	if t.NS == discovery.DefaultNamespace {
+	if t.NS == registry.DefaultNamespace {
 		names = append(names, t.Service+".svc"+b.suffix)
 	}
 	return names

@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/grpc/resolver"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestGRPCPrefersThePortNamedGRPC(t *testing.T) {
@@ -27,7 +27,7 @@ func TestGRPCPrefersThePortNamedGRPC(t *testing.T) {
 		var view catalog.InstanceView
 		for port := range strings.FieldsSeq(test.ports) {
 			name, proto, _ := strings.Cut(port, "/")
-			view.Instance.Endpoints = append(view.Instance.Endpoints, discovery.Endpoint{Name: name, Proto: proto})
+			view.Instance.Endpoints = append(view.Instance.Endpoints, registry.Endpoint{Name: name, Proto: proto})
 		}
 
 		got := "none"

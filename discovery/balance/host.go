@@ -4,7 +4,7 @@ import (
 	"context"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/dnsname"
 )
 
@@ -39,6 +39,6 @@ func (b *Balancer) parseHost(ctx context.Context, host, scheme string) (Target, 
 		t.NS, t.Service = holder.NS, holder.Name
 		return t, ok
 	}
-	_, _, err := discovery.ParseService(t.Service + "." + t.NS)
+	_, _, err := registry.ParseService(t.Service + "." + t.NS)
 	return t, err == nil
 }

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/partialtest"
 )
 
@@ -64,7 +64,7 @@ func TestHostsMeanWhatTheyMeanInDNS(t *testing.T) {
 		"inst web/sick 10.0.0.3:80/http", "health web/sick CRITICAL",
 		`svc web {"aliases":["shop","www.prod","taken"],"failover_dcs":["eu"]}`,
 		"inst eu:web/sick 10.2.0.1:80/http", `svc eu:web {"aliases":["far"]}`,
-		"inst web.shop/a 10.0.1.1:80/http", "inst " + discovery.Label("Web_1") + "/a 10.0.2.1:80/http",
+		"inst web.shop/a 10.0.1.1:80/http", "inst " + registry.Label("Web_1") + "/a 10.0.2.1:80/http",
 		`svc mail {"external_name":"mail.example"}`, "inst job/a",
 		`key /skydns/internal/muster/taken/@a-00 {"host":"10.9.9.9"}`, `key /skydns/internal/muster/shop/sub/@a-00 {"host":"10.9.9.9"}`,
 		`key /skydns/internal/muster/shopping {"host":"10.9.9.9"}`,

@@ -3,8 +3,8 @@ package balance
 import (
 	"slices"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // An incarnation is what an instance's record says about the process behind it. It leaves out the
@@ -29,10 +29,10 @@ func incarnationOf(i *catalog.InstanceView) incarnation {
 	}
 
 	for id, status := range i.Health.Checks {
-		if status == discovery.StatusCritical {
+		if status == registry.StatusCritical {
 			// The record does not give a check's kind, but that is its default ID.
 			_, reported := i.Health.Reports[id]
-			c.down, c.probed = true, c.probed || (!reported && id != discovery.CheckTTL.String())
+			c.down, c.probed = true, c.probed || (!reported && id != registry.CheckTTL.String())
 		}
 	}
 	return c

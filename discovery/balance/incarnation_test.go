@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestOnlyARestartEndsAnEjection(t *testing.T) {
@@ -150,7 +151,7 @@ func TestNewLeaseEndsGRPCBackoffButSparesAHealthyInstance(t *testing.T) {
 
 func TestCrashLoopGetsLessThanItsShare(t *testing.T) {
 	const restarts, callsEach = 10, 24
-	for _, policy := range discovery.LBPolicies {
+	for _, policy := range registry.LBPolicies {
 		for _, protocol := range protocols {
 			inWorld(t, protocol, policy, func(w *world) {
 				w.a.dialTime = ms

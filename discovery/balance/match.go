@@ -6,8 +6,8 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/dnsname"
 )
 
@@ -30,11 +30,11 @@ var (
 )
 
 // listeners is a sequence of instances, each with one of its endpoints.
-type listeners iter.Seq2[*catalog.InstanceView, *discovery.Endpoint]
+type listeners iter.Seq2[*catalog.InstanceView, *registry.Endpoint]
 
 // listeners yields the instances that match t, serving or not, each with its matching endpoint.
 func (t Target) listeners(s *catalog.ServiceView) listeners {
-	return func(yield func(*catalog.InstanceView, *discovery.Endpoint) bool) {
+	return func(yield func(*catalog.InstanceView, *registry.Endpoint) bool) {
 		if s == nil {
 			return
 		}
@@ -47,14 +47,14 @@ func (t Target) listeners(s *catalog.ServiceView) listeners {
 }
 
 // listener returns the endpoint of i that matches t, or nil.
-func (t Target) listener(i *catalog.InstanceView) *discovery.Endpoint {
+func (t Target) listener(i *catalog.InstanceView) *registry.Endpoint {
 	if t.Tag != "" && !slices.Contains(i.Instance.Tags, t.Tag) || t.host != "" && !dnsname.Parse(t.host).Matches(i) {
 		return nil
 	}
-	var substitute *discovery.Endpoint
+	var substitute *registry.Endpoint
 	for k := range i.Instance.Endpoints {
 		switch e := &i.Instance.Endpoints[k]; {
-		case cmp.Or(e.Proto, discovery.DefaultProto) != "tcp":
+		case cmp.Or(e.Proto, registry.DefaultProto) != "tcp":
 		case t.Port == "" && t.preferredPort != "" && e.Name != t.preferredPort:
 			substitute = cmp.Or(substitute, e)
 		case t.Port == "" || e.Name == t.Port:
@@ -70,8 +70,8 @@ func (t Target) listener(i *catalog.InstanceView) *discovery.Endpoint {
 
 // hasOnlyPort reports whether e is i's only port, and is not named after a scheme. The port may have
 // several names, as while it is being renamed.
-func hasOnlyPort(i *catalog.InstanceView, e *discovery.Endpoint) bool {
-	return !slices.ContainsFunc(i.Instance.Endpoints, func(other discovery.Endpoint) bool {
+func hasOnlyPort(i *catalog.InstanceView, e *registry.Endpoint) bool {
+	return !slices.ContainsFunc(i.Instance.Endpoints, func(other registry.Endpoint) bool {
 		return other.Addr != e.Addr || other.Port != e.Port || other.Name == "http" || other.Name == "https"
 	})
 }

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A layout says which hosts should answer.
@@ -40,7 +40,7 @@ func TestPoliciesChooseAlikeOverHTTPAndGRPC(t *testing.T) {
 		}
 	}
 
-	for _, policy := range discovery.LBPolicies {
+	for _, policy := range registry.LBPolicies {
 		for name, l := range layoutsOf(policy) {
 			for event, test := range events {
 				for _, protocol := range protocols {

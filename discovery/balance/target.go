@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/dnsname"
 )
 
@@ -17,7 +17,7 @@ type Target struct {
 	Port string
 	// Tag, if set, selects only instances with this tag.
 	Tag string
-	// Policy is one of discovery.LBPolicies. If set, it overrides the service's policy.
+	// Policy, if set, overrides the service's policy. The package comment lists the policies.
 	Policy string
 	// DC, if set, names the only data centre to use. Otherwise the local data centre is used first,
 	// and then those in the service's failover policy.
@@ -67,15 +67,16 @@ func ParseTarget(s string) (Target, error) {
 			return Target{}, fmt.Errorf("target %q: parameter %q is unknown: use port, tag, policy or dc", s, k)
 		}
 	}
-	if t.Policy != "" && !slices.Contains(discovery.LBPolicies, t.Policy) {
-		return Target{}, fmt.Errorf("target %q: policy %q is unknown: use %s", s, t.Policy, strings.Join(discovery.LBPolicies, ", "))
+	if t.Policy != "" && !slices.Contains(registry.LBPolicies, t.Policy) {
+		return Target{}, fmt.Errorf("target %q: policy %q is unknown: use %s",
+			s, t.Policy, strings.Join(registry.LBPolicies, ", "))
 	}
 	if dc := q.Get("dc"); dc != "" {
-		if t.DC, err = discovery.ParseDC(dc); err != nil {
+		if t.DC, err = registry.ParseDC(dc); err != nil {
 			return Target{}, fmt.Errorf("target %q: %w", s, err)
 		}
 	}
-	if t.NS, t.Service, err = discovery.ParseService(name); err != nil {
+	if t.NS, t.Service, err = registry.ParseService(name); err != nil {
 		return Target{}, fmt.Errorf("target %q: %w", s, err)
 	}
 	return t, nil

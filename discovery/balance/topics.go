@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -66,7 +66,10 @@ func (b *Balancer) awaitRegistry(ctx context.Context, ready func() bool) error {
 	for b.catalog.Snapshot() == nil || ready != nil && !ready() {
 		switch err := b.catalog.Err(); {
 		case errors.Is(err, sdk.ErrPermissionDenied):
-			return fmt.Errorf("balance: cannot read the registry: %w: grant the user read permission for the prefix %s", err, discovery.Prefix)
+			return fmt.Errorf(
+				"balance: cannot read the registry: %w: grant the user read permission for the prefix %s",
+				err, registry.Prefix,
+			)
 		case errors.Is(err, sdk.ErrUnauthenticated), errors.Is(err, sdk.ErrClosed):
 			return fmt.Errorf("balance: cannot read the registry: %w", err)
 		case !retry.Sleep(ctx, backoff.Next()):

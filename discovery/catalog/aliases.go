@@ -16,7 +16,7 @@ func (c claim) name() ServiceName {
 	return ServiceName{ns, name}
 }
 
-// Alias returns the service with the given DNS alias (see discovery.Service.Aliases), or nil. If
+// Alias returns the service with the given DNS alias (see registry.Service.Aliases), or nil. If
 // several services claim the alias, it returns the first in order of namespace and name. The DNS
 // server uses [Snapshot.AliasHolder] instead.
 func (s *Snapshot) Alias(name string) *ServiceView {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A builder derives one snapshot from the previous one by copy-on-write. A mirror feeds it with
@@ -123,7 +123,7 @@ func sameService(a, b *ServiceView) bool {
 	return true
 }
 
-func sameOverride(a, b *discovery.Override) bool { return a == b || a != nil && b != nil && *a == *b }
+func sameOverride(a, b *registry.Override) bool { return a == b || a != nil && b != nil && *a == *b }
 
 // service returns a mutable view of the service, creating it if needed.
 func (b *builder) service(ns, name string) *ServiceView {
@@ -132,7 +132,7 @@ func (b *builder) service(ns, name string) *ServiceView {
 	}
 	key := ns + "/" + name
 	v, ok := b.snap.services.get(key)
-	n := &ServiceView{NS: ns, Name: name, Policy: discovery.Service{NS: ns, Name: name}}
+	n := &ServiceView{NS: ns, Name: name, Policy: registry.Service{NS: ns, Name: name}}
 	if ok {
 		*n = *v
 		n.Workers = slices.Clone(v.Workers)
@@ -157,7 +157,7 @@ func (b *builder) finishService(v *ServiceView, rev int64) {
 }
 
 // putPolicy sets a service's policy and its claims to aliases.
-func (b *builder) putPolicy(p discovery.Service, rev int64) {
+func (b *builder) putPolicy(p registry.Service, rev int64) {
 	v := b.service(p.NS, p.Name)
 	b.setAliases(v, p.Aliases, rev)
 	v.setPolicy(&p, rev)
@@ -175,16 +175,16 @@ func (b *builder) deletePolicy(ns, name string, rev int64) {
 }
 
 // setPolicy sets the policy of an unpublished service, or removes it if p is nil.
-func (s *ServiceView) setPolicy(p *discovery.Service, rev int64) {
+func (s *ServiceView) setPolicy(p *registry.Service, rev int64) {
 	if s.HasPolicy = p != nil; s.HasPolicy {
 		s.Policy, s.policyRev = *p, rev
 	} else {
-		s.Policy, s.policyRev = discovery.Service{NS: s.NS, Name: s.Name}, 0
+		s.Policy, s.policyRev = registry.Service{NS: s.NS, Name: s.Name}, 0
 	}
 }
 
 // putInstance stores an instance record and keeps the existing health and override.
-func (b *builder) putInstance(ref discovery.Ref, n *InstanceView) {
+func (b *builder) putInstance(ref registry.Ref, n *InstanceView) {
 	if old := b.snap.Instance(ref.NS, ref.Svc, ref.ID); old != nil {
 		n.Health, n.Override = old.Health, old.Override
 	}
@@ -192,12 +192,12 @@ func (b *builder) putInstance(ref discovery.Ref, n *InstanceView) {
 }
 
 // putHealth sets an instance's health (nil for none) and reports whether the instance exists.
-func (b *builder) putHealth(ref discovery.Ref, h *discovery.Health, rev int64) bool {
+func (b *builder) putHealth(ref registry.Ref, h *registry.Health, rev int64) bool {
 	return b.updateInstance(ref, rev, func(n *InstanceView) { n.Health = h })
 }
 
 // putOverride sets an instance's override (nil for none) if the instance exists.
-func (b *builder) putOverride(ref discovery.Ref, o *discovery.Override, rev int64) {
+func (b *builder) putOverride(ref registry.Ref, o *registry.Override, rev int64) {
 	if old := b.snap.Instance(ref.NS, ref.Svc, ref.ID); old != nil && old.Override != o {
 		b.updateInstance(ref, rev, func(n *InstanceView) { n.Override = o })
 	}
@@ -205,7 +205,7 @@ func (b *builder) putOverride(ref discovery.Ref, o *discovery.Override, rev int6
 
 // updateInstance applies update to a copy of an instance's view and reports whether the instance
 // exists.
-func (b *builder) updateInstance(ref discovery.Ref, rev int64, update func(*InstanceView)) bool {
+func (b *builder) updateInstance(ref registry.Ref, rev int64, update func(*InstanceView)) bool {
 	old := b.snap.Instance(ref.NS, ref.Svc, ref.ID)
 	if old == nil {
 		return false
@@ -220,9 +220,10 @@ func (b *builder) updateInstance(ref discovery.Ref, rev int64, update func(*Inst
 }
 
 // place stores the instance view n in its service and in the indexes.
-func (b *builder) place(ref discovery.Ref, n *InstanceView, rev int64) {
+func (b *builder) place(ref registry.Ref, n *InstanceView, rev int64) {
 	// Write only if necessary, because an unchanged view may be shared with a published snapshot.
-	if status := discovery.Effective(&n.Instance, n.Health, n.Override, n.Suspect); n.Status != status || n.Serving != status.Serving() {
+	if status := registry.Effective(&n.Instance, n.Health, n.Override,
+		n.Suspect); n.Status != status || n.Serving != status.Serving() {
 		n.Status, n.Serving = status, status.Serving()
 	}
 	v := b.service(ref.NS, ref.Svc)
@@ -231,7 +232,7 @@ func (b *builder) place(ref discovery.Ref, n *InstanceView, rev int64) {
 }
 
 // deleteInstance removes an instance and returns the health it had.
-func (b *builder) deleteInstance(ref discovery.Ref, rev int64) *discovery.Health {
+func (b *builder) deleteInstance(ref registry.Ref, rev int64) *registry.Health {
 	if b.snap.Instance(ref.NS, ref.Svc, ref.ID) == nil {
 		return nil
 	}

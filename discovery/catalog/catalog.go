@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/client/cachefile"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
 )
@@ -155,7 +155,7 @@ func (c *Catalog) openFeed(ctx context.Context) error {
 	}
 	c.retained = newRetainedFile(cfg.File, c.logger)
 	c.feed, err = cache.Follow(ctx, cache.Config{
-		Client: cfg.Client, Prefix: discovery.Prefix, Source: source, Logger: c.logger, NoStaleStart: cfg.NoStaleStart,
+		Client: cfg.Client, Prefix: registry.Prefix, Source: source, Logger: c.logger, NoStaleStart: cfg.NoStaleStart,
 		PingInterval: cfg.PingInterval, MinBackoff: cfg.MinBackoff, MaxBackoff: cfg.MaxBackoff, File: cfg.File, MaxAge: cfg.MaxAge,
 	}, newMirror(c))
 	if err != nil {

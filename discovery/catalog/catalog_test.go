@@ -17,7 +17,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
 )
@@ -141,17 +141,21 @@ func (s *store) set(fn func(s *store)) {
 }
 
 func inst(ns, svc, id, node string) (string, string) {
-	r := discovery.Ref{NS: ns, Svc: svc, ID: id}
-	i := discovery.Instance{ID: id, NS: ns, Svc: svc, Node: node, Endpoints: []discovery.Endpoint{{Name: "http", Addr: "10.0.0.1", Port: 80}}}
+	r := registry.Ref{NS: ns, Svc: svc, ID: id}
+	i := registry.Instance{
+		ID: id, NS: ns, Svc: svc, Node: node,
+		Endpoints: []registry.Endpoint{{Name: "http", Addr: "10.0.0.1", Port: 80}},
+	}
 	if node == "h2" {
-		i.Endpoints = append(i.Endpoints, discovery.Endpoint{Name: "dns", Proto: "udp", Addr: "2001:db8::2", Port: 53}, discovery.Endpoint{Addr: "10.0.0.1", Port: 1})
+		i.Endpoints = append(i.Endpoints, registry.Endpoint{Name: "dns", Proto: "udp", Addr: "2001:db8::2", Port: 53},
+			registry.Endpoint{Addr: "10.0.0.1", Port: 1})
 	}
 	return r.InstanceKey(), string(i.Encode())
 }
 
-func health(ns, svc, id string, st discovery.Status) (string, string) {
-	h := discovery.Health{Status: st}
-	return discovery.Ref{NS: ns, Svc: svc, ID: id}.HealthKey(), string(h.Encode())
+func health(ns, svc, id string, st registry.Status) (string, string) {
+	h := registry.Health{Status: st}
+	return registry.Ref{NS: ns, Svc: svc, ID: id}.HealthKey(), string(h.Encode())
 }
 
 func pairs(kv ...string) map[string]string {
@@ -231,7 +235,7 @@ func TestChangesArriveAsImmutableSnapshots(t *testing.T) {
 		before := dump(first)
 		s.txn(join(
 			func() (string, string) { return inst("default", "web", "b", "h1") },
-			func() (string, string) { return health("default", "web", "b", discovery.StatusCritical) },
+			func() (string, string) { return health("default", "web", "b", registry.StatusCritical) },
 			func() (string, string) { return inst("prod", "db", "x", "h2") },
 		))
 		synctest.Wait()
@@ -247,9 +251,9 @@ func TestChangesArriveAsImmutableSnapshots(t *testing.T) {
 		if second.Rev() != 3 || first.Rev() != 2 {
 			t.Fatalf("revisions %d and %d", first.Rev(), second.Rev())
 		}
-		a := discovery.Ref{NS: "default", Svc: "web", ID: "a"}
-		b := discovery.Ref{NS: "default", Svc: "web", ID: "b"}
-		x := discovery.Ref{NS: "prod", Svc: "db", ID: "x"}
+		a := registry.Ref{NS: "default", Svc: "web", ID: "a"}
+		b := registry.Ref{NS: "default", Svc: "web", ID: "b"}
+		x := registry.Ref{NS: "prod", Svc: "db", ID: "x"}
 		s.txn(nil, a.InstanceKey(), b.InstanceKey(), b.HealthKey(), x.InstanceKey())
 		synctest.Wait()
 		if got := dump(c.Snapshot()); got != "namespaces [] instances 0" {
@@ -267,13 +271,13 @@ func TestChangesArriveAsImmutableSnapshots(t *testing.T) {
 func TestAPolicyAloneMakesAServiceExist(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
-		s.txn(pairs(discovery.ServiceKey("default", "web"), `{"dns_ttl":7}`))
+		s.txn(pairs(registry.ServiceKey("default", "web"), `{"dns_ttl":7}`))
 		c := open(t, s, nil)
 		v := c.Snapshot().Service("", "web")
 		if v == nil || !v.HasPolicy || v.Policy.DNSTTL != 7 || v.Policy.Name != "web" || len(v.Instances) != 0 {
 			t.Fatalf("got %+v", v)
 		}
-		s.txn(nil, discovery.ServiceKey("default", "web"))
+		s.txn(nil, registry.ServiceKey("default", "web"))
 		synctest.Wait()
 		if v := c.Snapshot().Service("default", "web"); v != nil || c.Snapshot().HasNamespace("default") {
 			t.Fatalf("still there: %+v", v)
@@ -284,27 +288,27 @@ func TestAPolicyAloneMakesAServiceExist(t *testing.T) {
 func TestHealthWithoutInstanceWaitsForIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
-		s.txn(join(func() (string, string) { return health("default", "web", "a", discovery.StatusWarning) }))
+		s.txn(join(func() (string, string) { return health("default", "web", "a", registry.StatusWarning) }))
 		c := open(t, s, nil)
 		if n, _ := c.Snapshot().Len(); n != 0 {
 			t.Fatal("health alone made a service")
 		}
 		s.txn(join(func() (string, string) { return inst("default", "web", "a", "h1") }))
 		synctest.Wait()
-		a := discovery.Ref{NS: "default", Svc: "web", ID: "a"}
-		if v := c.Snapshot().Instance("default", "web", "a"); v.Status != discovery.StatusWarning || !v.Serving {
+		a := registry.Ref{NS: "default", Svc: "web", ID: "a"}
+		if v := c.Snapshot().Instance("default", "web", "a"); v.Status != registry.StatusWarning || !v.Serving {
 			t.Fatalf("got %+v", v)
 		}
 		// Delete and re-create the instance while its health key remains.
 		s.txn(nil, a.InstanceKey())
 		s.txn(join(func() (string, string) { return inst("default", "web", "a", "h1") }))
 		synctest.Wait()
-		if v := c.Snapshot().Instance("default", "web", "a"); v.Status != discovery.StatusWarning {
+		if v := c.Snapshot().Instance("default", "web", "a"); v.Status != registry.StatusWarning {
 			t.Fatalf("got %+v", v)
 		}
 		s.txn(nil, a.HealthKey())
 		synctest.Wait()
-		if v := c.Snapshot().Instance("default", "web", "a"); v.Status != discovery.StatusPassing || v.Health != nil {
+		if v := c.Snapshot().Instance("default", "web", "a"); v.Status != registry.StatusPassing || v.Health != nil {
 			t.Fatalf("got %+v", v)
 		}
 	})
@@ -315,15 +319,15 @@ func TestUndecodableValuesAreLeftOutAndCounted(t *testing.T) {
 		s := newStore()
 		k, v := inst("default", "web", "a", "h1")
 		s.txn(pairs(k, v,
-			discovery.Prefix+"inst/default/web/b", "not json",
-			discovery.Prefix+"inst/default/web/c", "\x00binary",
-			discovery.Prefix+"inst/default/UPPER/d", "{}",
-			discovery.Prefix+"inst/default/short", "{}",
-			discovery.Prefix+"inst/default/web/e", `{"id":"other"}`,
-			discovery.Prefix+"svc/default/web", `{"dns_ttl":-1}`,
-			discovery.Prefix+"health/default/web/a", `[]`,
-			discovery.Prefix+"ovr/default/web/b", `whatever`,
-			discovery.Prefix+"newer/thing", `whatever`,
+			registry.Prefix+"inst/default/web/b", "not json",
+			registry.Prefix+"inst/default/web/c", "\x00binary",
+			registry.Prefix+"inst/default/UPPER/d", "{}",
+			registry.Prefix+"inst/default/short", "{}",
+			registry.Prefix+"inst/default/web/e", `{"id":"other"}`,
+			registry.Prefix+"svc/default/web", `{"dns_ttl":-1}`,
+			registry.Prefix+"health/default/web/a", `[]`,
+			registry.Prefix+"ovr/default/web/b", `whatever`,
+			registry.Prefix+"newer/thing", `whatever`,
 		))
 		c := open(t, s, nil)
 		want := "default/web policy=false ttl=0 serving=0: a=UNKNOWN\nnode h1: default/web/a=UNKNOWN\nnamespaces [default] instances 1"
@@ -339,7 +343,7 @@ func TestUndecodableValuesAreLeftOutAndCounted(t *testing.T) {
 		if c.Snapshot().Service("default", "web") != nil {
 			t.Fatal("an instance of unreadable content stayed")
 		}
-		hk, hv := health("default", "web", "a", discovery.StatusPassing)
+		hk, hv := health("default", "web", "a", registry.StatusPassing)
 		s.txn(pairs(k, v, hk, hv))
 		synctest.Wait()
 		if v := c.Snapshot().Instance("default", "web", "a"); v == nil || !v.Serving {
@@ -351,11 +355,11 @@ func TestUndecodableValuesAreLeftOutAndCounted(t *testing.T) {
 func TestAnOverrideOutlivesTheInstanceAndItsEndIsSeenAfterAGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
-		a := discovery.Ref{NS: "default", Svc: "web", ID: "a"}
+		a := registry.Ref{NS: "default", Svc: "web", ID: "a"}
 		register := func() { s.txn(join(func() (string, string) { return inst("default", "web", "a", "h1") })) }
 		register()
 		c := open(t, s, nil)
-		want := func(st discovery.Status) {
+		want := func(st registry.Status) {
 			t.Helper()
 			synctest.Wait()
 			if v := c.Snapshot().Instance("", "web", "a"); v == nil || v.Status != st {
@@ -363,10 +367,10 @@ func TestAnOverrideOutlivesTheInstanceAndItsEndIsSeenAfterAGap(t *testing.T) {
 			}
 		}
 		s.txn(pairs(a.OverrideKey(), `{"admin":"drain","weight":7}`))
-		want(discovery.StatusDraining)
+		want(registry.StatusDraining)
 		s.txn(nil, a.InstanceKey())
 		register() // register again, as a restarted agent does
-		want(discovery.StatusDraining)
+		want(registry.StatusDraining)
 		v := c.Snapshot().Instance("", "web", "a")
 		if w := v.Weight(&v.Instance.Endpoints[0]); w != 7 {
 			t.Errorf("weight %d, want the operator's 7", w)
@@ -381,7 +385,7 @@ func TestAnOverrideOutlivesTheInstanceAndItsEndIsSeenAfterAGap(t *testing.T) {
 			s.kvs["/muster/v1/newer/thing"] = sdk.KV{Key: "/muster/v1/newer/thing", ModRevision: s.rev}
 		})
 		time.Sleep(time.Minute) // simulated time
-		want(discovery.StatusPassing)
+		want(registry.StatusPassing)
 	})
 }
 
@@ -396,7 +400,7 @@ func TestInstancesOfASuspectLeaseAreMarkedAndServedIfNeeded(t *testing.T) {
 		held("a", 0xa)
 		held("b", 0xb)
 		held("ill", 0xa)
-		s.txn(join(func() (string, string) { return health("default", "web", "ill", discovery.StatusCritical) }))
+		s.txn(join(func() (string, string) { return health("default", "web", "ill", registry.StatusCritical) }))
 		c := open(t, s, nil)
 		want := func(services string) {
 			t.Helper()
@@ -405,7 +409,7 @@ func TestInstancesOfASuspectLeaseAreMarkedAndServedIfNeeded(t *testing.T) {
 				t.Fatalf("got %s, want %s", got, services)
 			}
 		}
-		mark := discovery.SuspectMark + "000000000000000a"
+		mark := registry.SuspectMark + "000000000000000a"
 		s.txn(pairs(mark, `{"until_unix":1}`))
 		want("serving=1: a=SUSPECT b=PASSING ill=CRITICAL")
 		held("c", 0xa) // this instance is added while its lease is still marked as suspect
@@ -421,7 +425,7 @@ func TestCompactionRelistsAndReusesUnchangedServices(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
 		s.txn(join(func() (string, string) { return inst("default", "same", "a", "h1") },
-			func() (string, string) { return health("default", "same", "a", discovery.StatusPassing) }))
+			func() (string, string) { return health("default", "same", "a", registry.StatusPassing) }))
 		s.txn(join(func() (string, string) { return inst("default", "gone", "b", "h1") }))
 		s.txn(join(func() (string, string) { return inst("default", "more", "c", "h1") }))
 		var changes []Change
@@ -430,7 +434,7 @@ func TestCompactionRelistsAndReusesUnchangedServices(t *testing.T) {
 		s.set(func(s *store) {
 			s.cut = s.rev + 3
 			s.history = nil
-			delete(s.kvs, discovery.Ref{NS: "default", Svc: "gone", ID: "b"}.InstanceKey())
+			delete(s.kvs, registry.Ref{NS: "default", Svc: "gone", ID: "b"}.InstanceKey())
 			k, v := inst("default", "more", "d", "h2")
 			s.rev += 3
 			s.kvs[k] = sdk.KV{Key: k, Value: []byte(v), ModRevision: s.rev}
@@ -565,7 +569,7 @@ func TestLocalAddressesAreKeptAndBadValueIsLoggedOnce(t *testing.T) {
 	for _, value := range []string{"bad", "worse", `{"endpoints":[{"addr":"10.0.0.1","port":80}],"tagged_addrs":{"wan":"192.0.2.1"}}`} {
 		m.Apply(sdk.Event{KV: sdk.KV{Key: key, Value: []byte(value)}})
 	}
-	for _, key := range []string{key + "x", key + "/bad", discovery.ServiceKey("default", "web")} {
+	for _, key := range []string{key + "x", key + "/bad", registry.ServiceKey("default", "web")} {
 		m.Apply(sdk.Event{Type: sdk.Delete, KV: sdk.KV{Key: key}})
 	}
 	m.Commit(1)
@@ -593,7 +597,9 @@ func TestAServiceThatMayHaveChangedAndChangedBackHasANewRevision(t *testing.T) {
 		}
 	}
 	key, value := inst("default", "web", "a", "h1")
-	web, mark := sdk.Event{KV: sdk.KV{Key: key, Value: []byte(value), Lease: 7, ModRevision: 2}}, discovery.SuspectMark+"7"
+	web, mark := sdk.Event{
+		KV: sdk.KV{Key: key, Value: []byte(value), Lease: 7, ModRevision: 2},
+	}, registry.SuspectMark+"7"
 	publish(true, 2, 2, web)
 	publish(false, 3, 2)
 	publish(true, 3, 2, web)
@@ -610,7 +616,11 @@ func TestListingReplacesServiceThatDiffersInOneField(t *testing.T) {
 		list := func(rev int64, without string) *ServiceView {
 			m.Begin(true)
 			for _, key := range slices.DeleteFunc(slices.Clone(all), func(key string) bool { return key == without }) {
-				m.Apply(sdk.Event{KV: sdk.KV{Key: discovery.Prefix + key, Value: []byte(cmp.Or(values[key], "{}")), Lease: 7, ModRevision: 2}})
+				m.Apply(sdk.Event{
+					KV: sdk.KV{
+						Key: registry.Prefix + key, Value: []byte(cmp.Or(values[key], "{}")), Lease: 7, ModRevision: 2,
+					},
+				})
 			}
 			m.Commit(rev)
 			return m.c.Snapshot().Service("", "web")

@@ -3,15 +3,18 @@ package catalog_test
 import (
 	"fmt"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func ExampleNewSnapshot() {
-	web := func(id string, state discovery.State) discovery.Instance {
-		return discovery.Instance{ID: id, NS: "default", Svc: "web", State: state, Endpoints: []discovery.Endpoint{{Name: "http", Addr: "10.0.0.7", Port: 80}}}
+	web := func(id string, state registry.State) registry.Instance {
+		return registry.Instance{
+			ID: id, NS: "default", Svc: "web", State: state,
+			Endpoints: []registry.Endpoint{{Name: "http", Addr: "10.0.0.7", Port: 80}},
+		}
 	}
-	s := catalog.NewSnapshot(5, web("b", discovery.StateUp), web("a", discovery.StateDraining))
+	s := catalog.NewSnapshot(5, web("b", registry.StateUp), web("a", registry.StateDraining))
 	for _, i := range s.Service("default", "web").Instances {
 		fmt.Println(i.Instance.ID, i.Status, i.Serving)
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -139,7 +139,10 @@ func (f facts) index(i *InstanceView) {
 		f.list("on "+in.Node, i)
 	}
 	for _, ip := range modelAddrs {
-		if slices.ContainsFunc(in.Endpoints, func(e discovery.Endpoint) bool { at, _ := e.IP(); return at.WithZone("") == ip }) {
+		if slices.ContainsFunc(in.Endpoints, func(e registry.Endpoint) bool {
+			at, _ := e.IP()
+			return at.WithZone("") == ip
+		}) {
 			f["at "+ip.String()] += in.Ref().String() + " on " + in.Node + "\n"
 		}
 	}
@@ -152,13 +155,13 @@ func (f facts) index(i *InstanceView) {
 }
 
 func serviceOfKeys(keys map[string]sdk.KV, n ServiceName) (v *ServiceView, all []*InstanceView) {
-	v = &ServiceView{NS: n.NS, Name: n.Name, Policy: discovery.Service{NS: n.NS, Name: n.Name}}
-	if p, err := discovery.DecodeService(n.NS, n.Name, keys[discovery.ServiceKey(n.NS, n.Name)].Value); err == nil {
+	v = &ServiceView{NS: n.NS, Name: n.Name, Policy: registry.Service{NS: n.NS, Name: n.Name}}
+	if p, err := registry.DecodeService(n.NS, n.Name, keys[registry.ServiceKey(n.NS, n.Name)].Value); err == nil {
 		v.Policy, v.HasPolicy = p, true
 	}
 	var ill []*InstanceView
 	for _, id := range modelIDs {
-		i := instanceOfKeys(keys, discovery.Ref{NS: n.NS, Svc: n.Name, ID: id})
+		i := instanceOfKeys(keys, registry.Ref{NS: n.NS, Svc: n.Name, ID: id})
 		if i == nil {
 			continue
 		}
@@ -173,7 +176,7 @@ func serviceOfKeys(keys map[string]sdk.KV, n ServiceName) (v *ServiceView, all [
 	mostlySilent := func(list []*InstanceView, alsoIll bool) bool {
 		count, weight := map[bool]float64{}, map[bool]uint32{} // by whether the instances are silent
 		for _, i := range list {
-			if i.Status.Serving() || (i.Status == discovery.StatusCritical && alsoIll) {
+			if i.Status.Serving() || (i.Status == registry.StatusCritical && alsoIll) {
 				count[i.Suspect]++
 				weight[i.Suspect] += i.Weight(nil)
 			}
@@ -182,12 +185,13 @@ func serviceOfKeys(keys map[string]sdk.KV, n ServiceName) (v *ServiceView, all [
 		return most && count[false] <= v.Policy.ProtectThreshold*(count[false]+count[true])
 	}
 	for _, i := range v.Workers {
-		i.Serving = i.Serving && (i.Status != discovery.StatusSuspect || mostlySilent(v.Workers, false))
+		i.Serving = i.Serving && (i.Status != registry.StatusSuspect || mostlySilent(v.Workers, false))
 	}
 	for _, i := range v.Instances {
-		if i.Serving = i.Serving && (i.Status != discovery.StatusSuspect || mostlySilent(v.Instances, false)); i.Serving {
+		if i.Serving = i.Serving && (i.Status != registry.StatusSuspect ||
+			mostlySilent(v.Instances, false)); i.Serving {
 			v.Serving++
-		} else if i.Status == discovery.StatusCritical {
+		} else if i.Status == registry.StatusCritical {
 			ill = append(ill, i)
 		}
 	}
@@ -202,28 +206,31 @@ func serviceOfKeys(keys map[string]sdk.KV, n ServiceName) (v *ServiceView, all [
 	return v, all
 }
 
-func instanceOfKeys(keys map[string]sdk.KV, ref discovery.Ref) *InstanceView {
+func instanceOfKeys(keys map[string]sdk.KV, ref registry.Ref) *InstanceView {
 	record := keys[ref.InstanceKey()]
-	in, err := discovery.DecodeInstance(ref, record.Value)
+	in, err := registry.DecodeInstance(ref, record.Value)
 	if err != nil {
 		return nil
 	}
-	decided := func(key string) *discovery.Override {
+	decided := func(key string) *registry.Override {
 		if kv, ok := keys[key]; ok {
-			o, _ := discovery.DecodeOverride(ref, kv.Value)
+			o, _ := registry.DecodeOverride(ref, kv.Value)
 			return &o
 		}
 		return nil
 	}
-	i := &InstanceView{Instance: in, Lease: record.Lease, Override: decided(ref.OverrideKey()).OnNode(in.Node, decided(discovery.NodeOverrideKey(in.Node)))}
+	i := &InstanceView{
+		Instance: in, Lease: record.Lease,
+		Override: decided(ref.OverrideKey()).OnNode(in.Node, decided(registry.NodeOverrideKey(in.Node))),
+	}
 	if kv, ok := keys[ref.HealthKey()]; ok {
-		i.Health = &discovery.Health{}
-		if h, err := discovery.DecodeHealth(ref, kv.Value); err == nil {
+		i.Health = &registry.Health{}
+		if h, err := registry.DecodeHealth(ref, kv.Value); err == nil {
 			i.Health = &h
 		}
 	}
-	_, i.Suspect = keys[fmt.Sprint(discovery.SuspectMark, record.Lease)]
-	i.Status = discovery.Effective(&in, i.Health, i.Override, i.Suspect)
+	_, i.Suspect = keys[fmt.Sprint(registry.SuspectMark, record.Lease)]
+	i.Status = registry.Effective(&in, i.Health, i.Override, i.Suspect)
 	i.Serving = i.Status.Serving()
 	return i
 }

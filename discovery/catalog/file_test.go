@@ -7,12 +7,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestFileIsServedUntilFirstListing(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "registry")
-	web := discovery.Instance{ID: "web-1", NS: "default", Svc: "web", Version: "1", Endpoints: []discovery.Endpoint{{Name: "http", Proto: "tcp", Addr: "10.0.0.7", Port: 80}}}
+	web := registry.Instance{
+		ID: "web-1", NS: "default", Svc: "web", Version: "1",
+		Endpoints: []registry.Endpoint{{Name: "http", Proto: "tcp", Addr: "10.0.0.7", Port: 80}},
+	}
 	record := func(version string) map[string]string {
 		web.Version = version
 		return map[string]string{web.Ref().InstanceKey(): string(web.Encode())}

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -134,7 +134,7 @@ func decodeHost(node string, value []byte) (Host, error) {
 	if d := a.Details; d != nil {
 		// A record must not make its node appear under the name of another one.
 		d.Maintenance = nil
-		if discovery.Label(d.Name) != node {
+		if registry.Label(d.Name) != node {
 			d.Name = ""
 		}
 		h.details = hostrecord.ShareDetails(d.Encode())
@@ -143,13 +143,13 @@ func decodeHost(node string, value []byte) (Host, error) {
 }
 
 // withOverride returns h with details that reflect the node's override, which may be nil.
-func (h Host) withOverride(o *discovery.Override) Host {
+func (h Host) withOverride(o *registry.Override) Host {
 	var d hostrecord.Details
 	if h.details != nil {
 		d = *h.details
 	}
 	switch {
-	case o != nil && o.Admin == discovery.AdminMaintenance:
+	case o != nil && o.Admin == registry.AdminMaintenance:
 		d.Maintenance = &o.Reason
 	case d.Maintenance != nil:
 		d.Maintenance = nil
@@ -165,8 +165,8 @@ func validateHost(node, addr string) error {
 	if node == "" || addr == "" {
 		return errors.New("the node name or the address is empty")
 	}
-	in := discovery.Instance{ID: "a", NS: "a", Svc: "a", Worker: true, Node: node, Addr: addr}
-	if err := in.Validate(discovery.Naming{}); err != nil {
+	in := registry.Instance{ID: "a", NS: "a", Svc: "a", Worker: true, Node: node, Addr: addr}
+	if err := in.Validate(registry.Naming{}); err != nil {
 		return fmt.Errorf("invalid host: %w", err)
 	}
 	return nil
@@ -193,7 +193,7 @@ func (b *builder) putHost(node string, h Host) {
 	b.snap.hosts.set(b.e, node, h)
 	b.touchHost(node)
 	if ip, err := netip.ParseAddr(h.Addr); err == nil {
-		b.addAt(&b.snap.hostAddrs, addrKey(ip), discovery.Ref{ID: node})
+		b.addAt(&b.snap.hostAddrs, addrKey(ip), registry.Ref{ID: node})
 	}
 }
 
@@ -205,7 +205,7 @@ func (b *builder) deleteHost(node string) {
 	b.snap.hosts.remove(b.e, node)
 	b.touchHost(node)
 	if ip, err := netip.ParseAddr(h.Addr); err == nil {
-		b.removeAt(&b.snap.hostAddrs, addrKey(ip), discovery.Ref{ID: node})
+		b.removeAt(&b.snap.hostAddrs, addrKey(ip), registry.Ref{ID: node})
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
 	corenode "github.com/musterhq/muster/core/node"
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )
@@ -45,13 +45,13 @@ func (c *simCluster) open(isSmall bool) {
 	var suspects corenode.SuspectConfig
 	if isSmall {
 		suspects = corenode.SuspectConfig{
-			Below: discovery.Leased(), Mark: discovery.SuspectMark, Keep: simSuspectTime, Departed: c.rules.Departed,
+			Below: registry.Leased(), Mark: registry.SuspectMark, Keep: simSuspectTime, Departed: c.rules.Departed,
 			Breaker: lease.Breaker{Share: 0.15, Least: 20, Owners: 2, Hosts: 3},
 			HostOf:  func(key, _ []byte) string { return path.Base(string(key)) },
 		}
 	}
 	c.member = membertest.OpenWithSuspects(c.T, suspects)
-	eu := NewSnapshot(1, discovery.Instance{NS: simWeb.NS, Svc: simWeb.Name, ID: "far"})
+	eu := NewSnapshot(1, registry.Instance{NS: simWeb.NS, Svc: simWeb.Name, ID: "far"})
 	c.linked = &Snapshot{links: &linkSet{[]Link{{Name: "eu", Heard: time.Now(), snap: eu}}}}
 	c.elect()
 }

@@ -15,9 +15,9 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/restore"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // An incident plays random events in a world, and compares a real catalog's answers with the truth.
@@ -49,7 +49,7 @@ type incident struct {
 	stop    func()
 }
 
-var simWeb = ServiceName{discovery.DefaultNamespace, "web"}
+var simWeb = ServiceName{registry.DefaultNamespace, "web"}
 
 // hostEvents holds what can happen to the nth of the chosen hosts.
 var hostEvents = map[string]func(in *incident, h *simHost, n int){
@@ -271,11 +271,11 @@ func (in *incident) relay(s *Snapshot) {
 
 func (in *incident) play() {
 	in.open(in.isSmall)
-	policy := discovery.Service{NS: simWeb.NS, Name: simWeb.Name, BestPriorityOnly: in.shape == "standby"}
+	policy := registry.Service{NS: simWeb.NS, Name: simWeb.Name, BestPriorityOnly: in.shape == "standby"}
 	if in.shape == "failover" {
 		policy.Failover = []string{"eu"}
 	}
-	in.put(discovery.ServiceKey(policy.NS, policy.Name), policy.Encode(), 0)
+	in.put(registry.ServiceKey(policy.NS, policy.Name), policy.Encode(), 0)
 	in.advance()
 	in.backup = in.member.View()
 	in.startReader()

@@ -9,9 +9,9 @@ import (
 
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/keyspace/suspicion"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
 )
 
@@ -76,11 +76,11 @@ type world struct {
 	noQuorum bool
 }
 
-func (h *simHost) ref() discovery.Ref {
-	return discovery.Ref{NS: simWeb.NS, Svc: simWeb.Name, ID: h.name}
+func (h *simHost) ref() registry.Ref {
+	return registry.Ref{NS: simWeb.NS, Svc: simWeb.Name, ID: h.name}
 }
 
-func (h *simHost) markKey() string { return fmt.Sprintf("%s%016x", discovery.SuspectMark, h.lease) }
+func (h *simHost) markKey() string { return fmt.Sprintf("%s%016x", registry.SuspectMark, h.lease) }
 
 // advance does one second's work of the agents and the cluster.
 func (w *world) advance() {
@@ -97,7 +97,7 @@ func (w *world) advance() {
 
 	for _, h := range w.hosts {
 		if h.drained {
-			w.put(discovery.NodeOverrideKey(h.name), (&discovery.Override{Admin: discovery.AdminDrain}).Encode(), 0)
+			w.put(registry.NodeOverrideKey(h.name), (&registry.Override{Admin: registry.AdminDrain}).Encode(), 0)
 		}
 		if h.inContact() {
 			w.report(h)
@@ -141,14 +141,14 @@ func (w *world) report(h *simHost) {
 }
 
 func (w *world) register(h *simHost) {
-	in := discovery.Instance{
+	in := registry.Instance{
 		NS: simWeb.NS, Svc: simWeb.Name, ID: h.name, Node: h.name, Owner: h.name,
-		Weight: h.weight, Priority: h.priority, Locality: discovery.Locality{Zone: h.zone},
-		Endpoints: []discovery.Endpoint{{Addr: h.addr, Port: 80, Proto: "tcp"}},
+		Weight: h.weight, Priority: h.priority, Locality: registry.Locality{Zone: h.zone},
+		Endpoints: []registry.Endpoint{{Addr: h.addr, Port: 80, Proto: "tcp"}},
 	}
-	health := discovery.Health{Status: discovery.StatusPassing}
+	health := registry.Health{Status: registry.StatusPassing}
 	if h.stored.critical {
-		health.Status = discovery.StatusCritical
+		health.Status = registry.StatusCritical
 	}
 	if h.stored.provisional {
 		health.Provisional = []string{"http"}

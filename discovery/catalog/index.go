@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // At returns the instances with an endpoint at the address, serving or not.
@@ -104,13 +104,14 @@ func sameListener(a, b *InstanceView) bool {
 	if a == nil || b == nil {
 		return a == b
 	}
-	return a.Instance.Node == b.Instance.Node && slices.EqualFunc(a.Instance.Endpoints, b.Instance.Endpoints, func(x, y discovery.Endpoint) bool {
-		return x.Addr == y.Addr && x.Name == y.Name && x.Proto == y.Proto
-	})
+	return a.Instance.Node == b.Instance.Node &&
+		slices.EqualFunc(a.Instance.Endpoints, b.Instance.Endpoints, func(x, y registry.Endpoint) bool {
+			return x.Addr == y.Addr && x.Name == y.Name && x.Proto == y.Proto
+		})
 }
 
 // addrKeys returns the index keys of the instance's distinct IP addresses.
-func addrKeys(i *discovery.Instance) []string {
+func addrKeys(i *registry.Instance) []string {
 	keys := make([]string, 0, 2)
 	for k := range i.Endpoints {
 		if ip, ok := i.Endpoints[k].IP(); ok {
@@ -122,7 +123,7 @@ func addrKeys(i *discovery.Instance) []string {
 	return keys
 }
 
-func compareRefs(a, b discovery.Ref) int {
+func compareRefs(a, b registry.Ref) int {
 	if c := strings.Compare(a.NS, b.NS); c != 0 {
 		return c
 	}
@@ -133,12 +134,12 @@ func compareRefs(a, b discovery.Ref) int {
 }
 
 // addAt adds ref to an index of addresses. key is a result of addrKey.
-func (b *builder) addAt(index *trie[Listeners], key string, ref discovery.Ref) {
+func (b *builder) addAt(index *trie[Listeners], key string, ref registry.Ref) {
 	l, _ := index.get(key)
 	index.set(b.e, key, l.with(ref))
 }
 
-func (b *builder) removeAt(index *trie[Listeners], key string, ref discovery.Ref) {
+func (b *builder) removeAt(index *trie[Listeners], key string, ref registry.Ref) {
 	l, _ := index.get(key)
 	if l = l.without(ref); len(l.runs) == 0 {
 		index.remove(b.e, key)
@@ -174,8 +175,8 @@ func (b *builder) indexPortKinds(v *ServiceView, now, subject *InstanceView) {
 	}
 }
 
-func portKind(e *discovery.Endpoint) PortKind {
-	return PortKind{e.Name, cmp.Or(e.Proto, discovery.DefaultProto)}
+func portKind(e *registry.Endpoint) PortKind {
+	return PortKind{e.Name, cmp.Or(e.Proto, registry.DefaultProto)}
 }
 
 func (v *InstanceView) hasPortKind(kind PortKind) bool {

@@ -3,7 +3,7 @@ package catalog
 import (
 	"slices"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
 	"github.com/musterhq/muster/sdk"
 )
@@ -27,7 +27,7 @@ func (s *Snapshot) keptServices() (names []ServiceName) {
 }
 
 // putKept stores the record of a kept instance, or removes it if r is nil.
-func (b *builder) putKept(ref discovery.Ref, r *kept.Record, rev int64) {
+func (b *builder) putKept(ref registry.Ref, r *kept.Record, rev int64) {
 	n := ServiceName{ref.NS, ref.Svc}
 	records := slices.Clone(b.snap.Kept(n))
 	records = slices.DeleteFunc(records, func(old *kept.Record) bool { return old.Instance.ID == ref.ID })
@@ -47,7 +47,7 @@ func (b *builder) putKept(ref discovery.Ref, r *kept.Record, rev int64) {
 	b.finishService(b.service(ref.NS, ref.Svc), rev)
 }
 
-func (m *mirror) applyKept(b *builder, ref discovery.Ref, ev sdk.Event) {
+func (m *mirror) applyKept(b *builder, ref registry.Ref, ev sdk.Event) {
 	b.snap.undecodable.remove(b.e, ev.KV.Key)
 	if ev.Type == sdk.Delete {
 		b.putKept(ref, nil, ev.KV.ModRevision)
@@ -64,12 +64,12 @@ func (m *mirror) applyKept(b *builder, ref discovery.Ref, ev sdk.Event) {
 // viewOfKept returns a kept instance as a suspect without traffic.
 func viewOfKept(r *kept.Record) *InstanceView {
 	v := &InstanceView{Instance: r.Instance, Health: r.Health, Lease: r.Lease, Rev: r.Rev, Suspect: true}
-	v.Status, v.contact.kept, v.contact.displaced = discovery.StatusSuspect, true, r.Displaced
+	v.Status, v.contact.kept, v.contact.displaced = registry.StatusSuspect, true, r.Displaced
 	if len(r.Replacements) > 0 {
 		v.contact.replaced = r
 	}
 	if r.Weight != 0 {
-		v.Override = &discovery.Override{Weight: r.Weight}
+		v.Override = &registry.Override{Weight: r.Weight}
 	}
 	return v
 }
@@ -83,7 +83,7 @@ func (c *selection) hasLeft(i *InstanceView) bool {
 	if !i.contact.displaced && i.contact.replaced == nil {
 		return false
 	}
-	matchesAs := func(in *discovery.Instance) bool {
+	matchesAs := func(in *registry.Instance) bool {
 		variant := *i
 		variant.Instance = *in
 		return c.match(&variant)

@@ -7,7 +7,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
@@ -124,7 +124,7 @@ func (s *Snapshot) ReadLinks(ctx context.Context, c *sdk.Client, svc ServiceName
 		}
 		rev = r.Header.Revision
 		// Roles that earlier releases stored may not cover the marks.
-		marks, err := c.Get(ctx, linkstate.Key(dc, discovery.SuspectMark), sdk.WithPrefix(), sdk.WithRev(rev))
+		marks, err := c.Get(ctx, linkstate.Key(dc, registry.SuspectMark), sdk.WithPrefix(), sdk.WithRev(rev))
 		if err != nil && !errors.Is(err, sdk.ErrPermissionDenied) {
 			return nil, err
 		}
@@ -144,9 +144,11 @@ func copyReads(dc string, svc ServiceName) []sdk.Op {
 	if svc == (ServiceName{}) {
 		return []sdk.Op{sdk.OpGet(linkstate.Root(dc), sdk.WithPrefix())}
 	}
-	ops := []sdk.Op{sdk.OpGet(linkstate.CursorKey(dc)), sdk.OpGet(linkstate.Key(dc, discovery.ServiceKey(svc.NS, svc.Name)))}
-	of := discovery.Ref{NS: svc.NS, Svc: svc.Name}
-	for _, prefix := range []string{of.InstanceKey(), of.HealthKey(), of.OverrideKey(), discovery.NodeOverrideKey("")} {
+	ops := []sdk.Op{
+		sdk.OpGet(linkstate.CursorKey(dc)), sdk.OpGet(linkstate.Key(dc, registry.ServiceKey(svc.NS, svc.Name))),
+	}
+	of := registry.Ref{NS: svc.NS, Svc: svc.Name}
+	for _, prefix := range []string{of.InstanceKey(), of.HealthKey(), of.OverrideKey(), registry.NodeOverrideKey("")} {
 		ops = append(ops, sdk.OpGet(linkstate.Key(dc, prefix), sdk.WithPrefix()))
 	}
 	return ops

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -127,9 +127,9 @@ var hostName = regexp.MustCompile(`^([A-Za-z0-9_-]{1,63}\.)*[A-Za-z][A-Za-z0-9-]
 // useWAN makes the endpoints of a remote instance use the address in TaggedAddrs["wan"]. It does
 // nothing unless that address is an IP address or a host name. If the address includes a port, it
 // also replaces the port of the first endpoint.
-func useWAN(in *discovery.Instance) {
+func useWAN(in *registry.Instance) {
 	addr, port := in.TaggedAddrs["wan"], uint64(0)
-	if addr == "" || len(addr) > discovery.MaxFQDN {
+	if addr == "" || len(addr) > registry.MaxFQDN {
 		return
 	}
 	if host, p, err := net.SplitHostPort(addr); err == nil {

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/golden"
 	"github.com/musterhq/muster/internal/testutil/membertest"
@@ -150,7 +150,7 @@ func TestReplicaKeepsHealthThatPrecedesItsCursor(t *testing.T) {
 	var links []Link
 	m := newLinksMirror(quiet(), func(l []Link, _ Change) { links = l })
 	instanceKey, instance := inst("default", "web", "a", "h1")
-	healthKey, critical := health("default", "web", "a", discovery.StatusCritical)
+	healthKey, critical := health("default", "web", "a", registry.StatusCritical)
 	for i, kv := range []sdk.KV{
 		{Key: linkstate.Key("eu", healthKey), Value: []byte(critical)},
 		{Key: linkstate.CursorKey("eu"), Value: linkstate.Cursor{Heard: time.Now()}.Encode()},
@@ -160,7 +160,7 @@ func TestReplicaKeepsHealthThatPrecedesItsCursor(t *testing.T) {
 		m.Apply(sdk.Event{KV: kv})
 		m.Commit(int64(i + 1))
 	}
-	if got := links[0].snap.Instance("", "web", "a").Status; got != discovery.StatusCritical {
+	if got := links[0].snap.Instance("", "web", "a").Status; got != registry.StatusCritical {
 		t.Errorf("the instance is %v", got)
 	}
 }

@@ -4,20 +4,20 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // Listeners is an immutable list of the instances at one address, sorted by namespace, service and
 // ID.
-type Listeners struct{ runs [][]discovery.Ref }
+type Listeners struct{ runs [][]registry.Ref }
 
 // maxRun limits the length of a run, which is one chunk of the sorted list. A change copies only
 // one run and the list of runs, rather than the possibly thousands of instances on a host.
 const maxRun = 64
 
 // All iterates over the instances in order.
-func (l Listeners) All() iter.Seq[discovery.Ref] {
-	return func(yield func(discovery.Ref) bool) {
+func (l Listeners) All() iter.Seq[registry.Ref] {
+	return func(yield func(registry.Ref) bool) {
 		for _, run := range l.runs {
 			for _, ref := range run {
 				if !yield(ref) {
@@ -36,24 +36,26 @@ func (l Listeners) Same(o Listeners) bool {
 
 // find locates ref in l. It returns the index of the chunk in l.runs that contains ref or should
 // contain it, and the position within that chunk. l must not be empty.
-func (l Listeners) find(ref discovery.Ref) (run, at int, found bool) {
-	run, _ = slices.BinarySearchFunc(l.runs, ref, func(run []discovery.Ref, ref discovery.Ref) int { return compareRefs(run[len(run)-1], ref) })
+func (l Listeners) find(ref registry.Ref) (run, at int, found bool) {
+	run, _ = slices.BinarySearchFunc(l.runs, ref, func(run []registry.Ref, ref registry.Ref) int {
+		return compareRefs(run[len(run)-1], ref)
+	})
 	run = min(run, len(l.runs)-1)
 	at, found = slices.BinarySearchFunc(l.runs[run], ref, compareRefs)
 	return run, at, found
 }
 
 // The method with returns a copy of l that includes ref.
-func (l Listeners) with(ref discovery.Ref) Listeners {
+func (l Listeners) with(ref registry.Ref) Listeners {
 	if len(l.runs) == 0 {
-		return Listeners{[][]discovery.Ref{{ref}}}
+		return Listeners{[][]registry.Ref{{ref}}}
 	}
 	run, at, found := l.find(ref)
 	if found {
 		return l
 	}
 	old := l.runs[run]
-	more := append(append(append(make([]discovery.Ref, 0, len(old)+1), old[:at]...), ref), old[at:]...)
+	more := append(append(append(make([]registry.Ref, 0, len(old)+1), old[:at]...), ref), old[at:]...)
 	if len(more) <= maxRun {
 		return l.replace(run, run+1, more)
 	}
@@ -61,7 +63,7 @@ func (l Listeners) with(ref discovery.Ref) Listeners {
 }
 
 // without returns a copy of l that excludes ref.
-func (l Listeners) without(ref discovery.Ref) Listeners {
+func (l Listeners) without(ref registry.Ref) Listeners {
 	if len(l.runs) == 0 {
 		return l
 	}
@@ -79,6 +81,6 @@ func (l Listeners) without(ref discovery.Ref) Listeners {
 	return l.replace(run, run+1, less)
 }
 
-func (l Listeners) replace(from, to int, runs ...[]discovery.Ref) Listeners {
+func (l Listeners) replace(from, to int, runs ...[]registry.Ref) Listeners {
 	return Listeners{slices.Concat(l.runs[:from], runs, l.runs[to:])}
 }

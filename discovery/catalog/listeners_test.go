@@ -6,13 +6,13 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestThousandsOfInstancesAtOneAddressStayInOrderAndCheapToChange(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	var l Listeners
-	want := map[discovery.Ref]bool{}
+	want := map[registry.Ref]bool{}
 	check := func() {
 		t.Helper()
 		got := slices.Collect(l.All())
@@ -35,9 +35,11 @@ func TestThousandsOfInstancesAtOneAddressStayInOrderAndCheapToChange(t *testing.
 	}
 	for _, grows := range []int{9, 1, 5, 0} { // how many of every ten changes are additions
 		for range 3000 {
-			ref := discovery.Ref{NS: "default", Svc: fmt.Sprintf("svc-%d", rng.IntN(3)), ID: fmt.Sprintf("i-%d", rng.IntN(4000))}
+			ref := registry.Ref{
+				NS: "default", Svc: fmt.Sprintf("svc-%d", rng.IntN(3)), ID: fmt.Sprintf("i-%d", rng.IntN(4000)),
+			}
 			before, adds := l, rng.IntN(10) < grows
-			var all []discovery.Ref
+			var all []registry.Ref
 			if rng.IntN(500) == 0 {
 				all = slices.Collect(l.All())
 			}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A ProbeScope says to which suspect instances a catalog may connect.
@@ -54,7 +54,7 @@ func (s *Snapshot) Lookup(ns, name string) *ServiceView {
 		return stored
 	}
 
-	key := siteService{s.site(), ServiceName{cmp.Or(ns, discovery.DefaultNamespace), name}}
+	key := siteService{s.site(), ServiceName{cmp.Or(ns, registry.DefaultNamespace), name}}
 	if v := s.probed.get(key); v != nil {
 		// A displaced instance is not listed, but Select may still find it.
 		isDisplaced := func(i *InstanceView) bool { return i.contact.displaced }
@@ -127,7 +127,7 @@ func (s *Snapshot) Suspects(services ...ServiceName) (suspects []Suspect) {
 func (s *ServiceView) appendSuspects(suspects []Suspect, failedOver bool) []Suspect {
 	chosen := s.choose(everyInstance)
 	for _, i := range chosen.candidates {
-		if i.Status != discovery.StatusSuspect {
+		if i.Status != registry.StatusSuspect {
 			continue
 		}
 		v := verdict{reason: "displaced"}

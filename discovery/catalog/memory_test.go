@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -23,13 +23,18 @@ type testFleet struct {
 func (f testFleet) records(n int, rev int64) (instance, health sdk.KV) {
 	service, node := n/20, n*7919%(f.instances*10/172)
 	host := fmt.Sprintf("host-%05d", node)
-	in := discovery.Instance{
+	in := registry.Instance{
 		NS: "default", Svc: fmt.Sprintf("service-%04d", service), ID: fmt.Sprintf("service-%04d-%s-%d", service, host, n%20), Node: host,
 		Version: fmt.Sprint("1.4.", rev%3), Tags: []string{"http", fmt.Sprint("team-", service%40), fmt.Sprint("shard-", n%4)},
-		Meta:      map[string]string{"env": "production", "owner": fmt.Sprint("team-", service%40), "commit": fmt.Sprintf("%012x", service*104729)},
-		Endpoints: []discovery.Endpoint{{Name: "http", Addr: fmt.Sprintf("10.1.%d.%d", node/250, node%250), Port: uint32(8000 + n%20)}},
-		Owner:     "agent/" + host, Epoch: 1, Hostname: host + ".example.net", StartUnixMS: 1e12 + int64(n),
-		Locality: discovery.Locality{Region: "eu-west", Zone: fmt.Sprint("eu-west-", node%3)},
+		Meta: map[string]string{
+			"env": "production", "owner": fmt.Sprint("team-", service%40),
+			"commit": fmt.Sprintf("%012x", service*104729),
+		},
+		Endpoints: []registry.Endpoint{
+			{Name: "http", Addr: fmt.Sprintf("10.1.%d.%d", node/250, node%250), Port: uint32(8000 + n%20)},
+		},
+		Owner: "agent/" + host, Epoch: 1, Hostname: host + ".example.net", StartUnixMS: 1e12 + int64(n),
+		Locality: registry.Locality{Region: "eu-west", Zone: fmt.Sprint("eu-west-", node%3)},
 	}
 	if f.ownMeta {
 		in.Meta["pod"] = in.ID
@@ -38,7 +43,10 @@ func (f testFleet) records(n int, rev int64) (instance, health sdk.KV) {
 		in.Endpoints[0].Addr = fmt.Sprintf("10.%d.%d.%d", 2+n>>16, n>>8&255, n&255)
 	}
 	in.Normalize()
-	h := discovery.Health{Status: discovery.StatusPassing, SinceUnixMS: 1e12 + rev, Checks: map[string]discovery.Status{"http": discovery.StatusPassing}}
+	h := registry.Health{
+		Status: registry.StatusPassing, SinceUnixMS: 1e12 + rev,
+		Checks: map[string]registry.Status{"http": registry.StatusPassing},
+	}
 	lease := int64(node + 1)
 	return sdk.KV{Key: in.Ref().InstanceKey(), Value: in.Encode(), ModRevision: rev, Lease: lease},
 		sdk.KV{Key: in.Ref().HealthKey(), Value: h.Encode(), ModRevision: rev, Lease: lease}
@@ -102,7 +110,7 @@ func BenchmarkSuspectMark(b *testing.B) {
 	b.ReportAllocs()
 	for rev := int64(2); b.Loop(); rev++ {
 		m.Begin(false)
-		m.Apply(sdk.Event{KV: sdk.KV{Key: fmt.Sprintf("%s%x", discovery.SuspectMark, 1+rev%10_000), ModRevision: rev}})
+		m.Apply(sdk.Event{KV: sdk.KV{Key: fmt.Sprintf("%s%x", registry.SuspectMark, 1+rev%10_000), ModRevision: rev}})
 		m.Commit(rev)
 	}
 }
@@ -110,9 +118,9 @@ func BenchmarkSuspectMark(b *testing.B) {
 func BenchmarkChangeInServiceOf5000(b *testing.B) {
 	m := newMirror(newCatalog(Config{}))
 	record := func(n, rev int64) sdk.Event {
-		in := discovery.Instance{
+		in := registry.Instance{
 			NS: "default", Svc: "web", ID: fmt.Sprint("web-", n), Node: fmt.Sprint("host-", n), Version: fmt.Sprint(rev),
-			Endpoints: []discovery.Endpoint{{Name: "http", Addr: fmt.Sprintf("10.1.%d.%d", n/250, n%250), Port: 80}},
+			Endpoints: []registry.Endpoint{{Name: "http", Addr: fmt.Sprintf("10.1.%d.%d", n/250, n%250), Port: 80}},
 		}
 		return sdk.Event{KV: sdk.KV{Key: in.Ref().InstanceKey(), Value: in.Encode(), ModRevision: rev, Lease: n + 1}}
 	}
@@ -150,7 +158,7 @@ func TestSharedRecordsEqualTheDecodedOnes(t *testing.T) {
 		f.list(m)
 		for n := range f.instances {
 			instance, health := f.records(n, 1)
-			_, ref, _ := discovery.ParseKey(instance.Key)
+			_, ref, _ := registry.ParseKey(instance.Key)
 			v := m.c.Snapshot().Instance(ref.NS, ref.Svc, ref.ID)
 			if string(v.Instance.Encode()) != string(instance.Value) || string(v.Health.Encode()) != string(health.Value) {
 				t.Fatalf("%s is %s with %s", instance.Value, v.Instance.Encode(), v.Health.Encode())
@@ -169,13 +177,13 @@ func TestSuspectMarksReachExactlyTheInstancesOfTheirLeases(t *testing.T) {
 		m.Begin(false)
 		for range 1 + rnd.IntN(3) {
 			lease := rnd.Int64N(4)
-			in := discovery.Instance{
+			in := registry.Instance{
 				NS: "a", Svc: fmt.Sprint("s", rnd.IntN(2)), ID: fmt.Sprint(rnd.IntN(4)),
 				Node: []string{"", "n1", "n2", "a/s0"}[rnd.IntN(4)], Worker: rnd.IntN(3) == 0,
 			}
 			ev := sdk.Event{Type: sdk.EventType(rnd.IntN(3) / 2), KV: sdk.KV{Key: in.Ref().InstanceKey(), Value: in.Encode(), ModRevision: rev, Lease: lease}}
 			if lease != 0 && rnd.IntN(3) == 0 {
-				ev.KV.Key, suspect[lease] = fmt.Sprintf("%s%x", discovery.SuspectMark, lease), ev.Type == sdk.Put
+				ev.KV.Key, suspect[lease] = fmt.Sprintf("%s%x", registry.SuspectMark, lease), ev.Type == sdk.Put
 			}
 			m.Apply(ev)
 		}

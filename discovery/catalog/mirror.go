@@ -7,10 +7,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/simbug"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
@@ -29,11 +29,11 @@ type mirror struct {
 	dc       string // the linked data centre; empty for the local registry
 	// orphans holds health records without an instance. A listing returns health keys before
 	// instance keys, and a watch may deliver them in either order.
-	orphans     map[discovery.Ref]orphan
+	orphans     map[registry.Ref]orphan
 	mostOrphans int // the largest size of that map
 	// The overrides map holds the overrides of all instances, including deregistered ones. An
 	// override outlives its instance and applies again if the instance registers again.
-	overrides map[discovery.Ref]override
+	overrides map[registry.Ref]override
 	// nodes holds the node overrides, by node name.
 	nodes map[string]override
 	// The suspects map holds the marks of the suspect leases. The marks map holds the changes to
@@ -46,12 +46,12 @@ type mirror struct {
 }
 
 type orphan struct {
-	health *discovery.Health
+	health *registry.Health
 	rev    int64
 }
 
 type override struct {
-	value *discovery.Override
+	value *registry.Override
 	rev   int64
 }
 
@@ -62,7 +62,7 @@ func newMirror(c *Catalog) *mirror { return &mirror{c: c, logged: map[string]boo
 func (m *mirror) Begin(resync bool) {
 	m.resync, m.resumed, m.replaced = resync, false, false
 	if resync {
-		m.b, m.orphans, m.overrides = newBuilder(nil), map[discovery.Ref]orphan{}, map[discovery.Ref]override{}
+		m.b, m.orphans, m.overrides = newBuilder(nil), map[registry.Ref]orphan{}, map[registry.Ref]override{}
 		m.suspects, m.marks, m.nodes, m.leases = map[int64]suspectMark{}, nil, map[string]override{}, leaseIndex{}
 		m.b.snap.dc, m.b.snap.replica = m.dc, m.dc != ""
 	} else {
@@ -149,7 +149,7 @@ func (m *mirror) Remember(rev int64, at time.Time) {
 
 // dropOrphan forgets an orphan. In a listing nearly all health records are orphans at first, and a
 // map never shrinks, so the map is rebuilt whenever it has become mostly empty.
-func (m *mirror) dropOrphan(ref discovery.Ref) {
+func (m *mirror) dropOrphan(ref registry.Ref) {
 	m.mostOrphans = max(m.mostOrphans, len(m.orphans))
 	delete(m.orphans, ref)
 	if m.mostOrphans > 64 && len(m.orphans) < m.mostOrphans/4 {
@@ -202,7 +202,7 @@ func (c *Catalog) publishLocked(ch Change) {
 
 // apply applies one event to b and reports whether the event's key is relevant to the catalog.
 func (m *mirror) apply(b *builder, ev sdk.Event) bool {
-	if lease, ok := discovery.ParseSuspect(ev.KV.Key); ok {
+	if lease, ok := registry.ParseSuspect(ev.KV.Key); ok {
 		m.applySuspect(lease, ev)
 		return true
 	}
@@ -218,8 +218,8 @@ func (m *mirror) apply(b *builder, ev sdk.Event) bool {
 		m.applyKept(b, ref, ev)
 		return true
 	}
-	kind, ref, err := discovery.ParseKey(ev.KV.Key)
-	if kind == discovery.KindOther {
+	kind, ref, err := registry.ParseKey(ev.KV.Key)
+	if kind == registry.KindOther {
 		return false
 	}
 	b.snap.undecodable.remove(b.e, ev.KV.Key)
@@ -231,15 +231,15 @@ func (m *mirror) apply(b *builder, ev sdk.Event) bool {
 	}
 	rev := ev.KV.ModRevision
 	switch kind {
-	case discovery.KindService:
+	case registry.KindService:
 		m.applyPolicy(b, ref, ev, rev)
-	case discovery.KindInstance:
+	case registry.KindInstance:
 		m.applyInstance(b, ref, ev, rev)
-	case discovery.KindHealth:
+	case registry.KindHealth:
 		m.applyHealth(b, ref, ev, rev)
-	case discovery.KindOverride:
+	case registry.KindOverride:
 		m.applyOverride(b, ref, ev, rev)
-	case discovery.KindNodeOverride:
+	case registry.KindNodeOverride:
 		m.applyNodeOverride(b, ref.ID, ev, rev)
 		if h, ok := b.snap.hosts.get(ref.ID); ok {
 			b.putHost(ref.ID, h.withOverride(m.nodes[ref.ID].value))
@@ -248,9 +248,9 @@ func (m *mirror) apply(b *builder, ev sdk.Event) bool {
 	return true
 }
 
-func (m *mirror) applyPolicy(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) {
+func (m *mirror) applyPolicy(b *builder, ref registry.Ref, ev sdk.Event, rev int64) {
 	if ev.Type != sdk.Delete {
-		p, err := discovery.DecodeService(ref.NS, ref.Svc, ev.KV.Value)
+		p, err := registry.DecodeService(ref.NS, ref.Svc, ev.KV.Value)
 		if err == nil {
 			b.putPolicy(p, rev)
 			return
@@ -260,10 +260,10 @@ func (m *mirror) applyPolicy(b *builder, ref discovery.Ref, ev sdk.Event, rev in
 	b.deletePolicy(ref.NS, ref.Svc, rev)
 }
 
-func (m *mirror) applyInstance(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) {
+func (m *mirror) applyInstance(b *builder, ref registry.Ref, ev sdk.Event, rev int64) {
 	m.leases.remove(b.snap.Instance(ref.NS, ref.Svc, ref.ID))
 	if ev.Type != sdk.Delete {
-		in, err := discovery.DecodeInstance(ref, ev.KV.Value)
+		in, err := registry.DecodeInstance(ref, ev.KV.Value)
 		if err == nil {
 			n := &InstanceView{Instance: in, Rev: rev, Lease: ev.KV.Lease, contact: contact{registered: ev.KV.CreateRevision}}
 			m.suspects[n.Lease].apply(n)
@@ -287,7 +287,7 @@ func (m *mirror) applyInstance(b *builder, ref discovery.Ref, ev sdk.Event, rev 
 }
 
 // putInstance stores a newly decoded instance together with its health and override.
-func (m *mirror) putInstance(b *builder, ref discovery.Ref, n *InstanceView) {
+func (m *mirror) putInstance(b *builder, ref registry.Ref, n *InstanceView) {
 	rev, previous := n.Rev, m.previous(ref)
 	m.shared.instance(&n.Instance, previous, b.snap.Service(ref.NS, ref.Svc))
 	if old := b.snap.Instance(ref.NS, ref.Svc, ref.ID); old != nil {
@@ -306,7 +306,7 @@ func (m *mirror) putInstance(b *builder, ref discovery.Ref, n *InstanceView) {
 }
 
 // previous returns an instance's view in the last published snapshot, or nil.
-func (m *mirror) previous(ref discovery.Ref) *InstanceView {
+func (m *mirror) previous(ref registry.Ref) *InstanceView {
 	if s := m.c.snap.Load(); s != nil {
 		return s.Instance(ref.NS, ref.Svc, ref.ID)
 	}
@@ -320,7 +320,7 @@ func sameView(old, n *InstanceView) bool {
 		old.Override == n.Override && old.Serving == old.Status.Serving() && reflect.DeepEqual(&old.Instance, &n.Instance)
 }
 
-func (m *mirror) applyHealth(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) {
+func (m *mirror) applyHealth(b *builder, ref registry.Ref, ev sdk.Event, rev int64) {
 	if ev.Type == sdk.Delete {
 		m.dropOrphan(ref)
 		if !b.snap.retains(ref, false) {
@@ -328,11 +328,11 @@ func (m *mirror) applyHealth(b *builder, ref discovery.Ref, ev sdk.Event, rev in
 		}
 		return
 	}
-	h, err := discovery.DecodeHealth(ref, ev.KV.Value)
+	h, err := registry.DecodeHealth(ref, ev.KV.Value)
 	if err != nil {
 		// An undecodable health record must not make the instance count as healthy.
 		m.decodeError(ev.KV.Key, err)
-		h = discovery.Health{Status: discovery.StatusUnknown}
+		h = registry.Health{Status: registry.StatusUnknown}
 	}
 	shared := m.shared.health(h, m.previous(ref))
 	if b.snap.retains(ref, false) || !b.putHealth(ref, shared, rev) {
@@ -340,10 +340,10 @@ func (m *mirror) applyHealth(b *builder, ref discovery.Ref, ev sdk.Event, rev in
 	}
 }
 
-func (m *mirror) applyOverride(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) {
+func (m *mirror) applyOverride(b *builder, ref registry.Ref, ev sdk.Event, rev int64) {
 	delete(m.overrides, ref)
 	if ev.Type != sdk.Delete {
-		o, err := discovery.DecodeOverride(ref, ev.KV.Value)
+		o, err := registry.DecodeOverride(ref, ev.KV.Value)
 		if err != nil {
 			m.decodeError(ev.KV.Key, err)
 		}
@@ -357,7 +357,7 @@ func (m *mirror) applyOverride(b *builder, ref discovery.Ref, ev sdk.Event, rev 
 func (m *mirror) applyNodeOverride(b *builder, node string, ev sdk.Event, rev int64) {
 	delete(m.nodes, node)
 	if ev.Type != sdk.Delete {
-		o, err := discovery.DecodeOverride(discovery.Ref{ID: node}, ev.KV.Value)
+		o, err := registry.DecodeOverride(registry.Ref{ID: node}, ev.KV.Value)
 		if err != nil {
 			m.decodeError(ev.KV.Key, err)
 		}
@@ -372,11 +372,11 @@ func (m *mirror) applyNodeOverride(b *builder, node string, ev sdk.Event, rev in
 }
 
 // updateOverride sets the effective override of an instance.
-func (m *mirror) updateOverride(b *builder, ref discovery.Ref, node string, rev int64) {
+func (m *mirror) updateOverride(b *builder, ref registry.Ref, node string, rev int64) {
 	own, all := m.overrides[ref], m.nodes[node]
 	b.putOverride(ref, own.value.OnNode(node, all.value), max(rev, own.rev, all.rev))
 }
 
-func (m *mirror) overrideOf(ref discovery.Ref, node string) *discovery.Override {
+func (m *mirror) overrideOf(ref registry.Ref, node string) *registry.Override {
 	return m.overrides[ref].value.OnNode(node, m.nodes[node].value)
 }

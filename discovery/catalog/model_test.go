@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 	"github.com/musterhq/muster/sdk"
@@ -113,7 +113,7 @@ func (m *catalogModel) write(h *modeltest.History, s modeltest.Step, odd []byte)
 		return of[choices%len(of)]
 	}
 	name := modelServices[max(0, int(s[1]%5)-2)] // choose the first service most often
-	ref := discovery.Ref{NS: name.NS, Svc: name.Name, ID: pick(modelIDs...)}
+	ref := registry.Ref{NS: name.NS, Svc: name.Name, ID: pick(modelIDs...)}
 	concerned := []ServiceName{name}
 	var key, value string
 	switch op := s[0] % 32; {
@@ -127,12 +127,13 @@ func (m *catalogModel) write(h *modeltest.History, s modeltest.Step, odd []byte)
 	case op < 14:
 		key, value = ref.OverrideKey(), fmt.Sprintf(`{"admin":%q,"weight":%s}`, pick("drain", "maintenance", "", ""), pick("0", "7"))
 	case op < 17:
-		key = discovery.ServiceKey(ref.NS, ref.Svc)
+		key = registry.ServiceKey(ref.NS, ref.Svc)
 		value = fmt.Sprintf(`{"protect_threshold":%s,"aliases":[%q,%q]}`, pick("0", "0.5", "0.5", "1"), pick(modelAliases...), pick(modelAliases...))
 	case op < 19:
-		key, value, concerned = discovery.SuspectMark+pick("1", "2"), pick("{}", "{}", ""), modelServices
+		key, value, concerned = registry.SuspectMark+pick("1", "2"), pick("{}", "{}", ""), modelServices
 	case op < 21:
-		key, value, concerned = discovery.NodeOverrideKey(pick("h1", "h2")), pick(`{"admin":"drain"}`, `{"admin":"maintenance"}`, "", ""), modelServices
+		key, value, concerned = registry.NodeOverrideKey(pick("h1", "h2")), pick(`{"admin":"drain"}`,
+			`{"admin":"maintenance"}`, "", ""), modelServices
 	default:
 		key, value, concerned = pick(linkstate.NameKey, ref.NoteKey()), pick("us", "eu"), nil
 	}
@@ -151,7 +152,7 @@ func (m *catalogModel) write(h *modeltest.History, s modeltest.Step, odd []byte)
 // wipe deletes the keys that contain the given substring.
 func (m *catalogModel) wipe(h *modeltest.History, part string) {
 	for _, key := range slices.Sorted(maps.Keys(m.keys)) {
-		_, ref, _ := discovery.ParseKey(key)
+		_, ref, _ := registry.ParseKey(key)
 		if strings.Contains(key, part) {
 			m.touched[ServiceName{ref.NS, ref.Svc}] = true
 			m.apply(h, sdk.Event{Type: sdk.Delete, KV: sdk.KV{Key: key, ModRevision: m.rev + 1}})

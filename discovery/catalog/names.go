@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A ServiceSummary describes a service without its instances.
@@ -19,7 +19,7 @@ type ServiceSummary struct {
 	// Tags is the sorted union of the tags of the instances and workers.
 	Tags []string
 	// Given maps the names under which the instances and workers were registered (see
-	// discovery.Instance.GivenName) to their sorted tags. It is empty if the service has only a
+	// registry.Instance.GivenName) to their sorted tags. It is empty if the service has only a
 	// policy.
 	Given map[string][]string
 	// PortKinds lists the distinct kinds of the named endpoints, sorted.
@@ -59,7 +59,7 @@ func (s *Snapshot) Names(ns string) iter.Seq[ServiceSummary] {
 // Named reports whether a service exists. A partial snapshot must know [NamesTopic], but need not
 // know the service. An empty ns means the default namespace.
 func (s *Snapshot) Named(ns, name string) bool {
-	n := ServiceName{cmp.Or(ns, discovery.DefaultNamespace), name}
+	n := ServiceName{cmp.Or(ns, registry.DefaultNamespace), name}
 	if s.Service(ns, name) != nil || s.Kept(n) != nil {
 		return true
 	}

@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // OutputOnly reports whether the only change to a service of the local data centre is new output of
@@ -26,7 +26,7 @@ func (c Change) OutputOnly(n ServiceName) bool {
 		if x == y {
 			return true
 		}
-		if x.Health == nil || y.Health == nil || y.Status == discovery.StatusStarting {
+		if x.Health == nil || y.Health == nil || y.Status == registry.StatusStarting {
 			return false
 		}
 		if !slices.Equal(x.Health.Provisional, y.Health.Provisional) {

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A partial holds the followed topics at one revision. It is immutable, and a partial snapshot
@@ -104,7 +104,7 @@ func (s *Snapshot) shows(v *ServiceView) bool {
 
 // locatedInstance returns an instance of a service that a partial snapshot does not show, or nil.
 func (s *Snapshot) locatedInstance(ns, svc, id string) *InstanceView {
-	ns = cmp.Or(ns, discovery.DefaultNamespace)
+	ns = cmp.Or(ns, registry.DefaultNamespace)
 	if c, ok := s.part.located.get(byKey(&follow.Key{Kind: follow.Instance, DC: s.site(), NS: ns, Svc: svc, ID: id})); ok {
 		return c.view
 	}
@@ -115,9 +115,9 @@ func (s *Snapshot) locatedInstance(ns, svc, id string) *InstanceView {
 }
 
 // covers reports whether an instance of the local data centre belongs to any of the topics.
-func (p *partial) covers(in *discovery.Instance) bool {
+func (p *partial) covers(in *registry.Instance) bool {
 	return p.topic(ServiceTopic(in.NS, in.Svc)) != nil || p.topic(NodeTopic("", in.Node)) != nil ||
-		slices.ContainsFunc(in.Endpoints, func(e discovery.Endpoint) bool { return p.coversAddr(e.Addr) })
+		slices.ContainsFunc(in.Endpoints, func(e registry.Endpoint) bool { return p.coversAddr(e.Addr) })
 }
 
 func (p *partial) coversAddr(addr string) bool {

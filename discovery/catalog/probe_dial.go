@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/socket"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -79,7 +79,7 @@ func (d *probeDialer) clusterOnLoopback(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	members, _ := d.client.MemberList(ctx) // Whereabouts reports an empty list
-	urls, err := discovery.Whereabouts(members)
+	urls, err := registry.Whereabouts(members)
 	validFor := time.Hour
 	if err != nil {
 		urls, validFor = d.client.Endpoints(), maxSuccessGap

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
 )
 
@@ -69,7 +69,7 @@ func countConfirmed(v *ServiceView) (n int) {
 
 // build returns the service with its kept instances and the results of the probes.
 func (p *probedService) build(request func([]*InstanceView)) *ServiceView {
-	v := ServiceView{NS: p.name.NS, Name: p.name.Name, Policy: discovery.Service{NS: p.name.NS, Name: p.name.Name}}
+	v := ServiceView{NS: p.name.NS, Name: p.name.Name, Policy: registry.Service{NS: p.name.NS, Name: p.name.Name}}
 	if p.stored != nil {
 		v = *p.stored
 	}
@@ -83,7 +83,7 @@ func (p *probedService) build(request func([]*InstanceView)) *ServiceView {
 		i := p.withReach(viewOfKept(r))
 		// An agent that returns registers the instance as starting, until its checks have run.
 		k, registered := findID(v.Instances, i.Instance.ID)
-		if registered && v.Instances[k].Status == discovery.StatusStarting && i.contact.reach == accepted {
+		if registered && v.Instances[k].Status == registry.StatusStarting && i.contact.reach == accepted {
 			v.Instances = slices.Delete(v.Instances, k, k+1)
 		}
 		v.probes.kept = append(v.probes.kept, i)
@@ -170,7 +170,7 @@ func (p *probedService) mayProbe(site *Snapshot, scope ProbeScope, i *InstanceVi
 }
 
 // probedEndpoint returns the first TCP port of an instance, or nil.
-func probedEndpoint(i *InstanceView) *discovery.Endpoint {
+func probedEndpoint(i *InstanceView) *registry.Endpoint {
 	for k := range i.Instance.Endpoints {
 		if e := &i.Instance.Endpoints[k]; e.Port != 0 && (e.Proto == "" || e.Proto == "tcp") {
 			return e

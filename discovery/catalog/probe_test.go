@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A probeRig is a catalog on a fake clock, whose instances are described as for fleet. Those with the
@@ -52,7 +52,7 @@ func (r *probeRig) show(words string, d time.Duration) {
 	records := fleet(words)
 	for k, word := range strings.Fields(words) {
 		host := map[bool]string{true: "dead", false: "live"}[strings.Contains(word, "x")]
-		records[k].Instance.Endpoints = []discovery.Endpoint{{Addr: fmt.Sprint(host, k), Port: 80}}
+		records[k].Instance.Endpoints = []registry.Endpoint{{Addr: fmt.Sprint(host, k), Port: 80}}
 	}
 	r.publish(Change{Old: r.Snapshot(), New: FromRecords(20, records), Services: []ServiceName{simWeb}})
 	retry.Sleep(r.Context(), d)

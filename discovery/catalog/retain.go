@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A restored or replaced cluster lacks recently registered services until their owners register
@@ -125,7 +125,7 @@ func (b *builder) retainName(n ServiceSummary, since time.Time) {
 }
 
 // overrideRetained gives each retained instance the override that the current cluster has for it.
-func (b *builder) overrideRetained(rev int64, overrideOf func(ref discovery.Ref, node string) *discovery.Override) {
+func (b *builder) overrideRetained(rev int64, overrideOf func(ref registry.Ref, node string) *registry.Override) {
 	for _, v := range b.snap.retainedServices() {
 		for _, i := range v.Instances {
 			if o := overrideOf(i.Instance.Ref(), i.Instance.Node); !sameOverride(o, i.Override) {
@@ -136,7 +136,7 @@ func (b *builder) overrideRetained(rev int64, overrideOf func(ref discovery.Ref,
 }
 
 func (v *InstanceView) drained() bool {
-	return v.Status == discovery.StatusDraining || v.Status == discovery.StatusMaintenance
+	return v.Status == registry.StatusDraining || v.Status == registry.StatusMaintenance
 }
 
 func (s *Snapshot) noteRetained(since time.Time) {
@@ -168,7 +168,7 @@ func (s *Snapshot) retainedSince(i *InstanceView) time.Time {
 
 // retains reports whether ref is a retained instance. If anyID is set, it reports whether ref's
 // service has any retained instances.
-func (s *Snapshot) retains(ref discovery.Ref, anyID bool) bool {
+func (s *Snapshot) retains(ref registry.Ref, anyID bool) bool {
 	if !s.retaining() {
 		return false
 	}
@@ -182,7 +182,7 @@ func (s *Snapshot) retains(ref discovery.Ref, anyID bool) bool {
 
 // noteRegistered ends the retention of a service that has an instance again. A worker replaces only
 // the retained instance with its ID. Call noteRegistered before adding the instance or worker.
-func (b *builder) noteRegistered(ref discovery.Ref, worker bool, rev int64) {
+func (b *builder) noteRegistered(ref registry.Ref, worker bool, rev int64) {
 	switch {
 	case !b.snap.retaining(), worker && !b.snap.retains(ref, false):
 	case worker && len(b.snap.stored(ref.NS, ref.Svc).Instances) > 1:

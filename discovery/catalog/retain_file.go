@@ -7,8 +7,8 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/files/statefile"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const (
@@ -161,13 +161,13 @@ func (r retainedRecord) decodeServices() (views []*ServiceView, err error) {
 		}
 		v := &ServiceView{NS: service.NS, Name: service.Name, RetainedSince: service.Since}
 		for _, stored := range service.Instances {
-			ref := discovery.Ref{NS: v.NS, Svc: v.Name, ID: stored.ID}
+			ref := registry.Ref{NS: v.NS, Svc: v.Name, ID: stored.ID}
 			i := &InstanceView{Suspect: stored.Suspect}
-			if i.Instance, err = discovery.DecodeInstance(ref, stored.Instance); err != nil {
+			if i.Instance, err = registry.DecodeInstance(ref, stored.Instance); err != nil {
 				return nil, err
 			}
 			if stored.Health != nil {
-				h, err := discovery.DecodeHealth(ref, stored.Health)
+				h, err := registry.DecodeHealth(ref, stored.Health)
 				if err != nil {
 					return nil, err
 				}

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )
@@ -102,12 +102,14 @@ func (h *replaceableCluster) want(when, want string) {
 	}
 }
 
-func defaultRef(svc, id string) discovery.Ref { return discovery.Ref{NS: "default", Svc: svc, ID: id} }
+func defaultRef(svc, id string) registry.Ref { return registry.Ref{NS: "default", Svc: svc, ID: id} }
 
 func TestServicesOfReplacedClusterAreRetainedUntilRegistered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newReplaceableCluster(t, "")
-		critical, drain := discovery.Health{Status: discovery.StatusCritical}, discovery.Override{Admin: discovery.AdminDrain}
+		critical, drain := registry.Health{
+			Status: registry.StatusCritical,
+		}, registry.Override{Admin: registry.AdminDrain}
 		h.register("api/1", "db/1", "web/1", "web/drained", "web/failed")
 		h.put(defaultRef("web", "failed").HealthKey(), string(critical.Encode()))
 		h.put(defaultRef("web", "drained").OverrideKey(), string(drain.Encode()))

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
 )
 
@@ -115,7 +115,9 @@ func (g gracePeriod) spare(before, now *ServiceView, records []*kept.Record) *Se
 	if before == nil {
 		return nil
 	}
-	v := ServiceView{NS: before.NS, Name: before.Name, Policy: discovery.Service{NS: before.NS, Name: before.Name}, Rev: before.Rev}
+	v := ServiceView{
+		NS: before.NS, Name: before.Name, Policy: registry.Service{NS: before.NS, Name: before.Name}, Rev: before.Rev,
+	}
 	if now != nil {
 		v = *now
 	}
@@ -136,7 +138,7 @@ func (g gracePeriod) spare(before, now *ServiceView, records []*kept.Record) *Se
 		}
 		i := *v.Instances[k]
 		i.Suspect, i.contact.early = true, true
-		i.Status = discovery.Effective(&i.Instance, i.Health, i.Override, true)
+		i.Status = registry.Effective(&i.Instance, i.Health, i.Override, true)
 		v.Instances[k], ids = &i, append(ids, i.Instance.ID)
 	}
 	v.selectAll(func(*InstanceView) {})

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
 )
 
@@ -16,7 +16,7 @@ func TestReconnectedCatalogGivesOtherHostsTimeToReturn(t *testing.T) {
 		}
 		return FromRecords(5, records)
 	}
-	web := []ServiceName{{discovery.DefaultNamespace, "web"}}
+	web := []ServiceName{{registry.DefaultNamespace, "web"}}
 	for _, c := range []struct {
 		name, before, after, want, finally string
 		late                               bool // the change follows the outage

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // Site is a service in one data centre, as a destination for traffic.
@@ -45,7 +45,7 @@ type Route struct {
 	UnheardSince time.Time
 }
 
-// Route applies a service's failover policy (see discovery.Service.Failover). It considers only the
+// Route applies a service's failover policy (see registry.Service.Failover). It considers only the
 // instances for which match returns true, and obtains each site's service from
 // [Snapshot.Lookup] and [ServiceView.Select]. Its result depends only on the snapshot.
 //
@@ -153,7 +153,7 @@ func capacity(v *ServiceView, threshold float64, match func(*InstanceView) bool)
 	firstSilence := int64(math.MaxInt64)
 	for _, i := range v.Instances {
 		switch {
-		case i.Status == discovery.StatusStarting || i.contact.kept || !match(i):
+		case i.Status == registry.StatusStarting || i.contact.kept || !match(i):
 		case !i.overdue():
 			all++
 			if i.Status.Serving() {

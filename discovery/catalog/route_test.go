@@ -6,25 +6,26 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // webOf builds the service web with one instance per letter: 'p' is passing, 'c' critical, 'd'
 // draining, 's' starting, and 'x' passing but excluded by the filter. A '!' sets a protect
 // threshold, and "-" means that the service does not exist.
-func webOf(letters string, policy discovery.Service) *Snapshot {
+func webOf(letters string, policy registry.Service) *Snapshot {
 	if letters == "-" {
 		return NewSnapshot(1)
 	}
-	var instances []discovery.Instance
+	var instances []registry.Instance
 	for i, l := range strings.Trim(letters, "!?") {
-		state := map[rune]discovery.State{'d': discovery.StateDraining, 's': discovery.StateStarting}[l]
-		instances = append(instances, discovery.Instance{NS: "default", Svc: "web", ID: fmt.Sprint(i), State: state, Version: string(l)})
+		state := map[rune]registry.State{'d': registry.StateDraining, 's': registry.StateStarting}[l]
+		instances = append(instances,
+			registry.Instance{NS: "default", Svc: "web", ID: fmt.Sprint(i), State: state, Version: string(l)})
 	}
 	s := NewSnapshot(1, instances...)
 	for i, in := range instances {
 		if letters[i] == 'c' {
-			s = s.WithHealth(in.Ref(), &discovery.Health{Status: discovery.StatusCritical})
+			s = s.WithHealth(in.Ref(), &registry.Health{Status: registry.StatusCritical})
 		}
 	}
 	policy.NS, policy.Name = "default", "web"
@@ -79,9 +80,14 @@ func TestARouteFollowsTheFailoverPolicy(t *testing.T) {
 	} {
 		links := &linkSet{}
 		for dc, letters := range map[string]string{"eu": c.eu, "ap": c.ap} {
-			links.all = append(links.all, Link{Name: dc, Heard: time.Now(), Stale: strings.Contains(letters, "?"), snap: webOf(letters, discovery.Service{})})
+			links.all = append(links.all, Link{
+				Name: dc, Heard: time.Now(), Stale: strings.Contains(letters, "?"),
+				snap: webOf(letters, registry.Service{}),
+			})
 		}
-		s := webOf(c.us, discovery.Service{Failover: []string{"gone", "us", "eu", "ap"}, FailoverBelow: c.below}).withLinks(links)
+		s := webOf(c.us, registry.Service{
+			Failover: []string{"gone", "us", "eu", "ap"}, FailoverBelow: c.below,
+		}).withLinks(links)
 		s.dc = "us"
 		before := dump(s)
 		r := s.Route("", "web", func(i *InstanceView) bool { return i.Instance.Version != "x" })
@@ -110,7 +116,7 @@ func TestARouteFollowsTheFailoverPolicy(t *testing.T) {
 }
 
 func TestTrafficStaysLocalWithoutFailover(t *testing.T) {
-	s := webOf("c", discovery.Service{})
+	s := webOf("c", registry.Service{})
 	s.dc = "us"
 	for service, dc := range map[string]string{"web": "", "none": "us"} {
 		own, _ := s.In(dc)
@@ -127,7 +133,9 @@ func TestOnlyAUsableWANAddressReplacesTheEndpoints(t *testing.T) {
 		"": kept, "0.0.0.0": kept, "no host": kept, "a..b": kept, "192.0.2.300": kept, "192.0.2.1:99999": kept, ":80": kept,
 		"fe80::1%eth0": kept, strings.Repeat("a.", 126) + "ab": kept, strings.Repeat("a.", 126) + "a": strings.Repeat("a.", 126) + "a:80/",
 	} {
-		in := discovery.Instance{TaggedAddrs: map[string]string{"wan": wan}, Endpoints: []discovery.Endpoint{{Addr: "10.0.0.1", Port: 80}}}
+		in := registry.Instance{
+			TaggedAddrs: map[string]string{"wan": wan}, Endpoints: []registry.Endpoint{{Addr: "10.0.0.1", Port: 80}},
+		}
 		useWAN(&in)
 		if in.Endpoints[0].String() != want {
 			t.Errorf("%q: got %s, want %s", wan, &in.Endpoints[0], want)

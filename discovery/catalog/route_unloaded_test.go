@@ -5,12 +5,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestRouteReportsUnloadedAndStaleCopies(t *testing.T) {
 	old, older := time.Unix(200, 0), time.Unix(100, 0)
-	healthy, failed := webOf("p", discovery.Service{}), webOf("c", discovery.Service{})
+	healthy, failed := webOf("p", registry.Service{}), webOf("c", registry.Service{})
 	current := Link{Name: "eu", Heard: time.Now(), snap: failed}
 	for name, c := range map[string]struct {
 		own            string
@@ -34,7 +34,7 @@ func TestRouteReportsUnloadedAndStaleCopies(t *testing.T) {
 		if c.links != nil {
 			copies = &Snapshot{links: &linkSet{c.links}}
 		}
-		s := webOf(c.own, discovery.Service{Failover: []string{"eu", "ap", "us"}}).WithLinksOf("us", copies)
+		s := webOf(c.own, registry.Service{Failover: []string{"eu", "ap", "us"}}).WithLinksOf("us", copies)
 		r := s.Route("", "web", func(*InstanceView) bool { return true })
 		if errors.Is(r.Err, ErrNoCopy) != c.pending || !r.StaleSince.Equal(c.stale) || !r.UnheardSince.Equal(c.unheard) {
 			t.Errorf("%s: got %+v", name, r)

@@ -4,7 +4,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
 )
 
@@ -42,12 +42,12 @@ func (v *InstanceView) overdue() bool { return v.Suspect && !v.contact.early }
 
 // unconfirmed reports whether the instance is suspect, and no operator has decided its status.
 func (v *InstanceView) unconfirmed() bool {
-	return v.Status == discovery.StatusSuspect || (v.Suspect && v.Status == discovery.StatusCritical)
+	return v.Status == registry.StatusSuspect || (v.Suspect && v.Status == registry.StatusCritical)
 }
 
 // mayBeRestarting reports whether the instance has crashed, and its checks have yet to confirm that.
 func (v *InstanceView) mayBeRestarting() bool {
-	return v.Status == discovery.StatusCritical && !v.overdue() && v.Health.FailsProvisionally()
+	return v.Status == registry.StatusCritical && !v.overdue() && v.Health.FailsProvisionally()
 }
 
 func (v *InstanceView) priority() uint32 { return v.Instance.PriorityOrDefault() }
@@ -197,7 +197,7 @@ func (c *selection) bestOf(condition func(*InstanceView) bool) uint32 {
 
 // hasUsableStatus reports whether the instance is healthy, or critical in a protected service.
 func (c *selection) hasUsableStatus(i *InstanceView) bool {
-	return i.Status.Serving() || (i.Status == discovery.StatusCritical && c.service.Protected && !i.Instance.Worker)
+	return i.Status.Serving() || (i.Status == registry.StatusCritical && c.service.Protected && !i.Instance.Worker)
 }
 
 func (c *selection) isEligible(i *InstanceView) bool { return c.hasUsableStatus(i) && c.matches(i) }
@@ -207,7 +207,7 @@ func (c *selection) tierOf(i *InstanceView) *tier {
 	switch {
 	case i.Instance.Worker:
 		return c.workers[i.priority()]
-	case i.Status == discovery.StatusCritical:
+	case i.Status == registry.StatusCritical:
 		return c.tolerated[i.priority()]
 	}
 	return c.healthy[i.priority()]
@@ -248,7 +248,7 @@ func (c *selection) needsProtection() bool {
 	good, critical := 0, 0
 	for _, i := range c.candidates {
 		switch {
-		case i.Status == discovery.StatusCritical:
+		case i.Status == registry.StatusCritical:
 			critical++
 		case i.Status.Serving() && !i.overdue(), c.isUsable(i) && i.contact.reach != unreachable:
 			good++

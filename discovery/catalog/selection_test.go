@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
 )
 
@@ -18,16 +18,19 @@ import (
 //	e  an early sign: a timeout, or with c a provisional crash
 //	b  a standby   t  has the tag t   l  has a low weight
 //	n  registered after the others fell silent   k  kept   r  displaced
-func fleet(words string) (records []discovery.Record) {
+func fleet(words string) (records []registry.Record) {
 	for k, word := range strings.Fields(words) {
 		has := func(letter string) bool { return strings.Contains(word, letter) }
-		in := discovery.Instance{NS: "default", Svc: "web", ID: fmt.Sprintf("i%02d", k), Node: fmt.Sprint("h", k), Priority: 10, StartUnixMS: 1}
-		r := discovery.Record{Ref: in.Ref(), CreateRev: 1, Health: &discovery.Health{Status: discovery.StatusPassing}}
+		in := registry.Instance{
+			NS: "default", Svc: "web", ID: fmt.Sprintf("i%02d", k),
+			Node: fmt.Sprint("h", k), Priority: 10, StartUnixMS: 1,
+		}
+		r := registry.Record{Ref: in.Ref(), CreateRev: 1, Health: &registry.Health{Status: registry.StatusPassing}}
 		if has("w") {
-			r.Health.Status = discovery.StatusWarning
+			r.Health.Status = registry.StatusWarning
 		}
 		if has("c") {
-			r.Health.Status = discovery.StatusCritical
+			r.Health.Status = registry.StatusCritical
 		}
 		if has("s") || has("o") {
 			r.Suspect, r.SuspectEarly, r.SuspectRev = true, has("s"), 10
@@ -42,7 +45,7 @@ func fleet(words string) (records []discovery.Record) {
 			r.Health.Provisional = []string{"http"}
 		}
 		if has("d") {
-			in.State = discovery.StateDraining
+			in.State = registry.StateDraining
 		}
 		if has("b") {
 			in.Priority = 20
@@ -67,7 +70,7 @@ func traffic(v *ServiceView, match func(*InstanceView) bool) (got string) {
 }
 
 // probedFleet is like fleet, but also has the results of probes: a for accepted, x for unreachable.
-func probedFleet(words string, policy discovery.Service) *Snapshot {
+func probedFleet(words string, policy registry.Service) *Snapshot {
 	policy.NS, policy.Name = "default", "web"
 	records := fleet(words)
 	b := newBuilder(FromRecords(20, records).WithPolicy(policy))
@@ -152,7 +155,7 @@ func TestSilentInstancesGetTrafficOnlyWhileTooFewOthersRemain(t *testing.T) {
 		{name: "silence does not trip the threshold", fleet: "ps p c c", want: "-+--", protect: 0.4},
 		{name: "silence is no failure", fleet: "c ps ps ps", want: "-+++", protect: 0.5},
 	} {
-		s := probedFleet(c.fleet, discovery.Service{ProtectThreshold: c.protect, BestPriorityOnly: c.bestOnly})
+		s := probedFleet(c.fleet, registry.Service{ProtectThreshold: c.protect, BestPriorityOnly: c.bestOnly})
 		v := s.Service("", "web")
 		if got := traffic(v, everyInstance); got != c.want || v.Serving != strings.Count(c.want, "+") {
 			t.Errorf("%s: %s: got %s and %d serving, want %s", c.name, c.fleet, got, v.Serving, c.want)
@@ -168,7 +171,7 @@ func TestSilentInstancesGetTrafficOnlyWhileTooFewOthersRemain(t *testing.T) {
 func TestInstancesAreSelectedAfterTheFilter(t *testing.T) {
 	tagged := func(i *InstanceView) bool { return slices.Contains(i.Instance.Tags, "t") }
 	for words, want := range map[string]string{"p p p pts": "+", "ps ps ps ps pt pts": "+-", "p ptb": "+"} {
-		s := probedFleet(words, discovery.Service{BestPriorityOnly: true})
+		s := probedFleet(words, registry.Service{BestPriorityOnly: true})
 		before := traffic(s.Service("", "web"), everyInstance)
 		if got := traffic(s.Route("default", "web", tagged).Whole.Service, tagged); got != want {
 			t.Errorf("%s: got %s, want %s", words, got, want)
@@ -199,13 +202,13 @@ func TestSilenceCountsAgainstFailoverOnlyOnceLeasesHaveExpired(t *testing.T) {
 func TestDisplacedInstanceServesOnlyLookupsByItsTag(t *testing.T) {
 	isTagged := func(i *InstanceView) bool { return len(i.Instance.Tags) > 0 }
 	for words, want := range map[string]string{"okat c": "+- +", "okatr c": "-- +"} {
-		v := probedFleet(words, discovery.Service{}).Service("default", "web")
+		v := probedFleet(words, registry.Service{}).Service("default", "web")
 		if got := traffic(v, everyInstance) + " " + traffic(v.Select(isTagged), isTagged); got != want {
 			t.Errorf("%s: got %q, want %q", words, got, want)
 		}
 	}
 
-	protected := probedFleet("okatr c", discovery.Service{ProtectThreshold: 0.01}).Service("default", "web")
+	protected := probedFleet("okatr c", registry.Service{ProtectThreshold: 0.01}).Service("default", "web")
 	if got := traffic(protected, everyInstance); got != "-+" {
 		t.Errorf("with a protect threshold: got %q", got)
 	}

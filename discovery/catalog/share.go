@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A sharer reduces the memory of decoded records. Their strings are slices of the whole JSON text,
@@ -19,7 +19,7 @@ type sharer struct {
 	strings recent[string]
 	lists   recent[[]string]
 	maps    recent[map[string]string]
-	checks  recent[map[string]discovery.Status]
+	checks  recent[map[string]registry.Status]
 }
 
 // The sizes of a sharer's tables. Names and addresses of hosts recur throughout a listing, whereas
@@ -150,11 +150,11 @@ func (p *sharer) textMap(m, like map[string]string) map[string]string {
 	return shareMap(p, &p.maps, m, like, p.text)
 }
 
-var noInstance discovery.Instance
+var noInstance registry.Instance
 
 // instance makes in share memory with other instances. It prefers the previous view of the same
 // instance, or else another instance of the service. Both may be nil.
-func (p *sharer) instance(in *discovery.Instance, previous *InstanceView, service *ServiceView) {
+func (p *sharer) instance(in *registry.Instance, previous *InstanceView, service *ServiceView) {
 	like := &noInstance
 	if previous != nil {
 		like = &previous.Instance
@@ -199,15 +199,15 @@ func (p *sharer) instance(in *discovery.Instance, previous *InstanceView, servic
 }
 
 // health returns a record that is equal to h. The previous view of the instance may be nil.
-func (p *sharer) health(h discovery.Health, previous *InstanceView) *discovery.Health {
-	var like map[string]discovery.Status
+func (p *sharer) health(h registry.Health, previous *InstanceView) *registry.Health {
+	var like map[string]registry.Status
 	if previous != nil && previous.Health != nil {
 		if old := previous.Health; old.SinceUnixMS == h.SinceUnixMS && reflect.DeepEqual(old, &h) {
 			return old
 		}
 		like = previous.Health.Checks
 	}
-	h.Checks = shareMap(p, &p.checks, h.Checks, like, func(s discovery.Status) discovery.Status { return s })
+	h.Checks = shareMap(p, &p.checks, h.Checks, like, func(s registry.Status) registry.Status { return s })
 	h.Reason, h.Reports = p.text(h.Reason), p.textMap(h.Reports, nil)
 	return &h
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -23,18 +23,19 @@ func listed(t testing.TB, s *store) *Snapshot {
 
 func TestNewSnapshotIsSortedAndServes(t *testing.T) {
 	s := NewSnapshot(7,
-		discovery.Instance{NS: "default", Svc: "web", ID: "b", Node: "h1"},
-		discovery.Instance{NS: "default", Svc: "web", ID: "a", Node: "h1", State: discovery.StateDraining},
+		registry.Instance{NS: "default", Svc: "web", ID: "b", Node: "h1"},
+		registry.Instance{NS: "default", Svc: "web", ID: "a", Node: "h1", State: registry.StateDraining},
 	)
 	v := s.Service("default", "web")
 	if v.Instances[0].Instance.ID != "a" || v.Instances[1].Instance.ID != "b" || v.Serving != 1 || s.Rev() != 7 || v.Instances[1].Weight(nil) != 100 {
 		t.Fatalf("got %+v", v)
 	}
-	p := s.WithPolicy(discovery.Service{NS: "default", Name: "web", MaxAnswers: 3})
+	p := s.WithPolicy(registry.Service{NS: "default", Name: "web", MaxAnswers: 3})
 	if p.Service("default", "web").Policy.MaxAnswers != 3 || v.HasPolicy {
 		t.Fatal("policy not set, or set in the old snapshot")
 	}
-	h := p.WithHealth(discovery.Ref{NS: "default", Svc: "web", ID: "b"}, &discovery.Health{Status: discovery.StatusCritical})
+	h := p.WithHealth(registry.Ref{NS: "default", Svc: "web", ID: "b"},
+		&registry.Health{Status: registry.StatusCritical})
 	if h.Service("default", "web").Serving != 0 || p.Service("default", "web").Serving != 1 {
 		t.Fatal("health not set, or set in the old snapshot")
 	}
@@ -44,13 +45,13 @@ func TestNewSnapshotIsSortedAndServes(t *testing.T) {
 }
 
 func TestProtectedServiceServesCriticalInstances(t *testing.T) {
-	ill := &discovery.Health{Status: discovery.StatusCritical}
-	var in []discovery.Instance
+	ill := &registry.Health{Status: registry.StatusCritical}
+	var in []registry.Instance
 	for _, id := range []string{"a", "b", "c", "d"} {
-		in = append(in, discovery.Instance{NS: "default", Svc: "web", ID: id, Node: "h"})
+		in = append(in, registry.Instance{NS: "default", Svc: "web", ID: id, Node: "h"})
 	}
-	in[3].State = discovery.StateDraining
-	s := NewSnapshot(7, in...).WithPolicy(discovery.Service{NS: "default", Name: "web", ProtectThreshold: 0.4})
+	in[3].State = registry.StateDraining
+	s := NewSnapshot(7, in...).WithPolicy(registry.Service{NS: "default", Name: "web", ProtectThreshold: 0.4})
 	serving := func(want int, protected bool) {
 		t.Helper()
 		if v := s.Service("", "web"); v.Serving != want || v.Protected != protected || v.Instance("d").Serving {
@@ -67,7 +68,7 @@ func TestProtectedServiceServesCriticalInstances(t *testing.T) {
 	serving(2, false)
 	s = s.WithHealth(in[1].Ref(), ill)
 	serving(3, true)
-	if i := s.Instance("", "web", "a"); i.Status != discovery.StatusCritical {
+	if i := s.Instance("", "web", "a"); i.Status != registry.StatusCritical {
 		t.Fatalf("its status is %v", i.Status)
 	}
 	s = s.WithHealth(in[0].Ref(), nil)
@@ -77,12 +78,12 @@ func TestProtectedServiceServesCriticalInstances(t *testing.T) {
 func TestAnAliasBelongsToTheFirstThatClaimsIt(t *testing.T) {
 	s := NewSnapshot(7)
 	for _, name := range []string{"db2", "db1"} {
-		s = s.WithPolicy(discovery.Service{NS: "shop", Name: name, Aliases: []string{"db.prod"}})
+		s = s.WithPolicy(registry.Service{NS: "shop", Name: name, Aliases: []string{"db.prod"}})
 	}
 	if v := s.Alias("db.prod"); v == nil || v.Name != "db1" {
 		t.Fatalf("got %v", v)
 	}
-	s = s.WithPolicy(discovery.Service{NS: "shop", Name: "db1"})
+	s = s.WithPolicy(registry.Service{NS: "shop", Name: "db1"})
 	if v := s.Alias("db.prod"); v == nil || v.Name != "db2" || s.Alias("db") != nil {
 		t.Fatalf("got %v", v)
 	}
@@ -90,13 +91,13 @@ func TestAnAliasBelongsToTheFirstThatClaimsIt(t *testing.T) {
 
 func TestFromRecordsKeepsAllFields(t *testing.T) {
 	in := bigInstance(0, 1)
-	warned, reason := &discovery.Health{Status: discovery.StatusWarning}, &discovery.Override{Reason: "no weight"}
+	warned, reason := &registry.Health{Status: registry.StatusWarning}, &registry.Override{Reason: "no weight"}
 	for _, c := range []struct {
 		suspect bool
 		weight  uint32
 	}{{false, 10}, {true, 10}} {
-		s := FromRecords(9, []discovery.Record{
-			{Ref: discovery.Ref{NS: in.NS, Svc: in.Svc, ID: "unreadable"}},
+		s := FromRecords(9, []registry.Record{
+			{Ref: registry.Ref{NS: in.NS, Svc: in.Svc, ID: "unreadable"}},
 			{Ref: in.Ref(), Instance: in, Rev: 3, Lease: 7, Suspect: c.suspect, Health: warned, Override: reason},
 		})
 		i := s.Instance(in.NS, in.Svc, in.ID)
@@ -107,7 +108,8 @@ func TestFromRecordsKeepsAllFields(t *testing.T) {
 }
 
 func TestServicesAndInstancesAreSortedByNamespaceFirst(t *testing.T) {
-	s := NewSnapshot(1, discovery.Instance{NS: "b", Svc: "a", ID: "a", Node: "h"}, discovery.Instance{NS: "a", Svc: "b", ID: "b", Node: "h"})
+	s := NewSnapshot(1, registry.Instance{NS: "b", Svc: "a", ID: "a", Node: "h"},
+		registry.Instance{NS: "a", Svc: "b", ID: "b", Node: "h"})
 	for v := range s.Services("") {
 		if v.NS != "a" || s.Node("h")[0].Instance.NS != "a" {
 			t.Errorf("got %s", dump(s))
@@ -125,10 +127,12 @@ func big(n, perService int) *Snapshot {
 	return b.publish(int64(n), time.Time{})
 }
 
-func bigInstance(i, perService int) discovery.Instance {
-	return discovery.Instance{
+func bigInstance(i, perService int) registry.Instance {
+	return registry.Instance{
 		NS: "default", Svc: fmt.Sprintf("svc-%d", i/perService), ID: fmt.Sprintf("i-%d", i), Node: fmt.Sprintf("h-%d", i%2000),
-		Endpoints: []discovery.Endpoint{{Name: "http", Proto: "tcp", Addr: fmt.Sprintf("10.%d.%d.%d", i>>16, i>>8&255, i&255), Port: 8080}},
+		Endpoints: []registry.Endpoint{
+			{Name: "http", Proto: "tcp", Addr: fmt.Sprintf("10.%d.%d.%d", i>>16, i>>8&255, i&255), Port: 8080},
+		},
 	}
 }
 
@@ -155,7 +159,9 @@ func BenchmarkColdListing100k(b *testing.B) {
 		in := bigInstance(i, 50)
 		in.Normalize()
 		in.Tags, in.Meta, in.Owner, in.Epoch = []string{"v2", "blue"}, map[string]string{"team": "x"}, in.Node, 42
-		h := discovery.Health{Status: discovery.StatusPassing, Checks: map[string]discovery.Status{"http": discovery.StatusPassing}}
+		h := registry.Health{
+			Status: registry.StatusPassing, Checks: map[string]registry.Status{"http": registry.StatusPassing},
+		}
 		for k, v := range map[string][]byte{in.Ref().InstanceKey(): in.Encode(), in.Ref().HealthKey(): h.Encode()} {
 			s.kvs[k] = sdk.KV{Key: k, Value: v, ModRevision: 1}
 		}

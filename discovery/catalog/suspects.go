@@ -1,9 +1,9 @@
 package catalog
 
 import (
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/simbug"
 	"github.com/musterhq/muster/internal/keyspace/suspicion"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -43,7 +43,7 @@ func (m *mirror) applySuspect(lease int64, ev sdk.Event) {
 // leaves out those that were registered again later, which have a new lease.
 func (m *mirror) markListed(listed, mark suspectMark) {
 	for _, key := range listed.Instances {
-		_, ref, _ := discovery.ParseKey(key)
+		_, ref, _ := registry.ParseKey(key)
 		if v := m.b.snap.Instance(ref.NS, ref.Svc, ref.ID); v != nil && v.contact.registered <= listed.rev {
 			m.b.updateInstance(ref, mark.rev, mark.apply)
 		}

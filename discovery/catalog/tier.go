@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A tier holds the instances of one priority, and applies the rule for suspects:
@@ -59,7 +59,7 @@ type tiers map[uint32]*tier
 
 // newTiers returns the tiers of the instances for which include returns true. It returns nil if no
 // instance is suspect.
-func newTiers(instances []*InstanceView, include func(*InstanceView) bool, policy *discovery.Service) tiers {
+func newTiers(instances []*InstanceView, include func(*InstanceView) bool, policy *registry.Service) tiers {
 	if !slices.ContainsFunc(instances, (*InstanceView).unconfirmed) {
 		return nil
 	}

@@ -8,8 +8,8 @@ import (
 	"net/netip"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A Scope says how much of the registry a catalog follows.
@@ -79,7 +79,7 @@ const (
 // the policy, the instances, the workers and the addresses of their hosts. An empty ns means the
 // default namespace.
 func ServiceTopic(ns, name string) Topic {
-	return Topic{kind: kindService, scope: cmp.Or(ns, discovery.DefaultNamespace), name: name}
+	return Topic{kind: kindService, scope: cmp.Or(ns, registry.DefaultNamespace), name: name}
 }
 
 // NodeTopic returns the topic that covers [Snapshot.Host], [Snapshot.Node] and

@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/client/cachefile"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk/cache"
 )
 
@@ -52,7 +52,7 @@ type follower struct {
 	swept  time.Time
 	// overrides holds the overrides that may apply to retained instances, by key. It is nil if they
 	// have not been read.
-	overrides map[string]*discovery.Override
+	overrides map[string]*registry.Override
 
 	mu struct {
 		sync.RWMutex

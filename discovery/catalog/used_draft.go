@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A draft feeds the changed records of topics to one builder for each data centre, and notes what
@@ -122,7 +122,7 @@ func (b *builder) noteItem(it *item, rev int64) {
 	if it.view != nil {
 		b.noteRegistered(it.view.Instance.Ref(), it.view.Instance.Worker, rev)
 	} else if it.summary != nil && it.summary.HasInstances {
-		b.noteRegistered(discovery.Ref{NS: it.NS, Svc: it.Svc}, false, rev)
+		b.noteRegistered(registry.Ref{NS: it.NS, Svc: it.Svc}, false, rev)
 	}
 }
 
@@ -130,7 +130,7 @@ func (b *builder) noteItem(it *item, rev int64) {
 
 func (b *builder) feedService(t *Topic, was, is *item, rev int64) {
 	if it := cmp.Or(is, was); it.Kind == follow.Kept {
-		b.putKept(discovery.Ref{NS: t.scope, Svc: t.name, ID: it.ID}, cmp.Or(is, &item{}).kept, rev)
+		b.putKept(registry.Ref{NS: t.scope, Svc: t.name, ID: it.ID}, cmp.Or(is, &item{}).kept, rev)
 		return
 	}
 	if sameContent(was, is) || !was.inService() && !is.inService() {
@@ -152,7 +152,7 @@ func (b *builder) feedService(t *Topic, was, is *item, rev int64) {
 
 func (b *builder) feedAddr(key string, was, is *item) {
 	it := cmp.Or(is, was)
-	ref := discovery.Ref{NS: it.NS, Svc: it.Svc, ID: it.ID}
+	ref := registry.Ref{NS: it.NS, Svc: it.Svc, ID: it.ID}
 	switch {
 	case it.Kind == follow.Host && is == nil:
 		b.removeAt(&b.snap.hostAddrs, key, ref)

@@ -11,9 +11,9 @@ import (
 	"sync"
 	"weak"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
 )
 
@@ -29,7 +29,7 @@ type item struct {
 
 	// At most one of these is set, depending on Kind. None is set if err is.
 	view      *InstanceView
-	policy    *discovery.Service
+	policy    *registry.Service
 	summary   *ServiceSummary
 	kept      *kept.Record
 	policyRev int64
@@ -61,7 +61,7 @@ func compareKeys(a, b *follow.Key) int {
 	if c := cmp.Or(strings.Compare(a.DC, b.DC), cmp.Compare(a.Kind, b.Kind)); c != 0 {
 		return c
 	}
-	return compareRefs(discovery.Ref{NS: a.NS, Svc: a.Svc, ID: a.ID}, discovery.Ref{NS: b.NS, Svc: b.Svc, ID: b.ID})
+	return compareRefs(registry.Ref{NS: a.NS, Svc: a.Svc, ID: a.ID}, registry.Ref{NS: b.NS, Svc: b.Svc, ID: b.ID})
 }
 
 func findItem(items []*item, k follow.Key) (int, bool) {
@@ -117,7 +117,7 @@ func forgetItem(raw string) {
 func (it *item) decode(r *follow.Record) error {
 	switch r.Kind {
 	case follow.Policy:
-		p, err := discovery.DecodeService(r.NS, r.Svc, r.Value)
+		p, err := registry.DecodeService(r.NS, r.Svc, r.Value)
 		if err != nil {
 			return err
 		}
@@ -131,7 +131,7 @@ func (it *item) decode(r *follow.Record) error {
 		it.view = v
 	case follow.Kept:
 		var err error
-		it.kept, err = kept.Decode(discovery.Ref{NS: r.NS, Svc: r.Svc, ID: r.ID}, r.Value)
+		it.kept, err = kept.Decode(registry.Ref{NS: r.NS, Svc: r.Svc, ID: r.ID}, r.Value)
 		return err
 	case follow.Name:
 		var s ServiceSummary
@@ -165,8 +165,8 @@ func (v *InstanceView) Record() *follow.Record {
 
 // decodeInstanceRecord is the inverse of [InstanceView.Record].
 func decodeInstanceRecord(r *follow.Record) (*InstanceView, error) {
-	ref := discovery.Ref{NS: r.NS, Svc: r.Svc, ID: r.ID}
-	in, err := discovery.DecodeInstance(ref, r.Value)
+	ref := registry.Ref{NS: r.NS, Svc: r.Svc, ID: r.ID}
+	in, err := registry.DecodeInstance(ref, r.Value)
 	if err != nil {
 		return nil, err
 	}
@@ -176,17 +176,17 @@ func decodeInstanceRecord(r *follow.Record) (*InstanceView, error) {
 	v := &InstanceView{Instance: in, Lease: r.Lease, Suspect: r.Suspect, Serving: r.Serving, Rev: r.Rev}
 	v.contact = contact{registered: r.Registered, suspected: r.Suspected, early: r.Early}
 	if len(r.Health) > 0 {
-		h, err := discovery.DecodeHealth(ref, r.Health)
+		h, err := registry.DecodeHealth(ref, r.Health)
 		if err != nil {
-			h = discovery.Health{Status: discovery.StatusUnknown}
+			h = registry.Health{Status: registry.StatusUnknown}
 		}
 		v.Health = &h
 	}
 	if len(r.Override) > 0 {
-		o, _ := discovery.DecodeOverride(ref, r.Override) // on error, o takes the instance out of service
+		o, _ := registry.DecodeOverride(ref, r.Override) // on error, o takes the instance out of service
 		v.Override = &o
 	}
-	v.Status = discovery.Effective(&v.Instance, v.Health, v.Override, v.Suspect)
+	v.Status = registry.Effective(&v.Instance, v.Health, v.Override, v.Suspect)
 	return v, nil
 }
 

@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 	"github.com/musterhq/muster/internal/testutil/must"
@@ -118,7 +118,7 @@ func randomWrite(s modeltest.Step) (key, value string) {
 		return of[choices%len(of)]
 	}
 	n := usedServices[s[1]%3]
-	ref := discovery.Ref{NS: n.NS, Svc: n.Name, ID: pick("a", "b", "c")}
+	ref := registry.Ref{NS: n.NS, Svc: n.Name, ID: pick("a", "b", "c")}
 	switch op := s[0] % 32; {
 	case op < 10:
 		key, value = ref.InstanceKey(), fmt.Sprintf(`{"node":%q,"tags":[%q],"tagged_addrs":{%s},"endpoints":%s}`,
@@ -130,10 +130,10 @@ func randomWrite(s modeltest.Step) (key, value string) {
 	case op < 16:
 		key, value = ref.OverrideKey(), fmt.Sprintf(`{"admin":%q,"weight":%s}`, pick("drain", "maintenance", ""), pick("0", "7"))
 	case op < 19:
-		key = discovery.ServiceKey(ref.NS, ref.Svc)
+		key = registry.ServiceKey(ref.NS, ref.Svc)
 		value = fmt.Sprintf(`{"protect_threshold":%s,"failover_dcs":["eu"],"aliases":[%q]}`, pick("0", "0.5", "1"), pick(usedAliases...))
 	case op < 20:
-		key, value = discovery.NodeOverrideKey(pick(usedNodes...)), `{"admin":"drain"}`
+		key, value = registry.NodeOverrideKey(pick(usedNodes...)), `{"admin":"drain"}`
 	case op < 23:
 		key = hostrecord.AddressKey(pick(usedNodes...))
 		value = string(hostrecord.Encode(hostrecord.Address{Addr: pick(usedAddrs...), Lost: pick("", "lost") != ""}))

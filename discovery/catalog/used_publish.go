@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk/cache"
 )
@@ -56,8 +56,8 @@ func (u *follower) adopt(d *draft, retaining bool, now time.Time) Change {
 	if retaining {
 		b := d.site("")
 		if u.overrides != nil {
-			b.overrideRetained(u.rev, func(ref discovery.Ref, node string) *discovery.Override {
-				return u.overrides[ref.OverrideKey()].OnNode(node, u.overrides[discovery.NodeOverrideKey(node)])
+			b.overrideRetained(u.rev, func(ref registry.Ref, node string) *registry.Override {
+				return u.overrides[ref.OverrideKey()].OnNode(node, u.overrides[registry.NodeOverrideKey(node)])
 			})
 		}
 		if u.c.expiryDue(&b.snap) {

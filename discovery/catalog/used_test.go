@@ -13,9 +13,9 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/golden"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
@@ -154,15 +154,17 @@ func TestRefusedTopicStaysUnknown(t *testing.T) {
 	inCluster(t, func(t *testing.T, h *followedCluster) {
 		h.write("inst web/a 10.0.0.1:80", "inst db/a 10.0.0.1:81")
 		root := h.member.EnableAuth(t, "app")
-		membertest.Grant(t, root, "app", authpb.Permission_READ, discovery.Prefix, discovery.NodeOverrideKey(""), discovery.SuspectMark, discovery.Prefix+"node/")
-		web := discovery.Ref{NS: "default", Svc: "web"}
-		membertest.Grant(t, root, "app", authpb.Permission_READ, web.InstanceKey(), web.HealthKey(), web.OverrideKey(), discovery.ServiceKey("default", "web"))
+		membertest.Grant(t, root, "app", authpb.Permission_READ, registry.Prefix,
+			registry.NodeOverrideKey(""), registry.SuspectMark, registry.Prefix+"node/")
+		web := registry.Ref{NS: "default", Svc: "web"}
+		membertest.Grant(t, root, "app", authpb.Permission_READ, web.InstanceKey(),
+			web.HealthKey(), web.OverrideKey(), registry.ServiceKey("default", "web"))
 		h.user = "app"
 		h.start()
 		h.require(svc("web"), svc("db"))
 		h.takeChanges()
 		_, err := pb.NewAuthClient(root.Conn()).RoleRevokePermission(t.Context(), &pb.AuthRoleRevokePermissionRequest{
-			Role: "app", Key: []byte(discovery.Prefix), RangeEnd: []byte("/muster/v10"),
+			Role: "app", Key: []byte(registry.Prefix), RangeEnd: []byte("/muster/v10"),
 		})
 		must.Do(h.t, err)
 		h.pass(5 * time.Second)
@@ -185,7 +187,7 @@ func TestRefusedTopicStaysUnknown(t *testing.T) {
 		if h.c.Following().AllInUse {
 			t.Error("the catalog tries to copy a registry that it may not read")
 		}
-		membertest.Grant(t, root, "app", authpb.Permission_READ, discovery.Prefix)
+		membertest.Grant(t, root, "app", authpb.Permission_READ, registry.Prefix)
 		h.pass(10 * time.Second)
 		if h.c.Snapshot().Partial() {
 			t.Error("the pinned registry is not copied after the grant")

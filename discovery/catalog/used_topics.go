@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -42,7 +42,7 @@ const (
 var (
 	errTooManyTopics = errors.New("too many new names are being looked up: try again later")
 	errClosed        = errors.New("the catalog is closed")
-	errFiltered      = &refusal{"permission denied: following it needs read permission for " + discovery.Prefix, true}
+	errFiltered      = &refusal{"permission denied: following it needs read permission for " + registry.Prefix, true}
 )
 
 // A subscription is a topic that the follower wants.

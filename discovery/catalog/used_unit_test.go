@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestOrderedMatchesTheModel(t *testing.T) {
@@ -192,8 +192,8 @@ func fleetUpdates(services, places int) (topics []Topic, updates []follow.Update
 	records := map[Topic][]follow.Record{}
 	for n := range f.instances {
 		instance, health := f.records(n, 1)
-		_, ref, _ := discovery.ParseKey(instance.Key)
-		in, _ := discovery.DecodeInstance(ref, instance.Value)
+		_, ref, _ := registry.ParseKey(instance.Key)
+		in, _ := registry.DecodeInstance(ref, instance.Value)
 		r := follow.Record{
 			Key:   follow.Key{Kind: follow.Instance, NS: ref.NS, Svc: ref.Svc, ID: ref.ID},
 			Value: instance.Value, Health: health.Value, Lease: instance.Lease, Serving: true, Addr: in.Endpoints[0].Addr, Rev: 1,

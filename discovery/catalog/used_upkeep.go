@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
 )
@@ -72,12 +72,12 @@ func (u *follower) followRetained(history string) map[string]bool {
 		}
 		instances, hosts := served.contentOf(t)
 		for _, i := range instances {
-			ref := discovery.Ref{NS: i.Instance.NS, Svc: i.Instance.Svc}
+			ref := registry.Ref{NS: i.Instance.NS, Svc: i.Instance.Svc}
 			if !replaced && !served.retains(ref, true) || sub.state.hasInstanceOf(ref) {
 				continue
 			}
 			// Whoever may follow a service may read its overrides.
-			prefixes[discovery.NodeOverrideKey("")] = true
+			prefixes[registry.NodeOverrideKey("")] = true
 			if t.kind == kindService {
 				prefixes[ref.OverrideKey()], sub.lasting = true, true
 			} else {
@@ -100,7 +100,7 @@ func (u *follower) followRetained(history string) map[string]bool {
 }
 
 // hasInstanceOf reports whether the topic has a local instance of ref's service.
-func (st *topicState) hasInstanceOf(ref discovery.Ref) bool {
+func (st *topicState) hasInstanceOf(ref registry.Ref) bool {
 	return slices.ContainsFunc(st.items, func(it *item) bool {
 		return it.DC == "" && it.NS == ref.NS && it.Svc == ref.Svc && it.view != nil && !it.view.Instance.Worker
 	})
@@ -108,7 +108,9 @@ func (st *topicState) hasInstanceOf(ref discovery.Ref) bool {
 
 // readOverrides returns the overrides under the prefixes at the revision of f, by key. It returns
 // nil if they cannot have changed.
-func (s *session) readOverrides(prefixes map[string]bool, f *follow.Frame, now time.Time) (map[string]*discovery.Override, error) {
+func (s *session) readOverrides(
+	prefixes map[string]bool, f *follow.Frame, now time.Time,
+) (map[string]*registry.Override, error) {
 	u := s.u
 	if len(prefixes) == 0 {
 		s.stopWatching()
@@ -134,7 +136,7 @@ func (s *session) readOverrides(prefixes map[string]bool, f *follow.Frame, now t
 	ctx, cancel := context.WithTimeout(u.ctx, follow.Heartbeat)
 	defer cancel()
 	s.readRev = 0
-	overrides := map[string]*discovery.Override{}
+	overrides := map[string]*registry.Override{}
 	for chunk := range slices.Chunk(slices.Collect(maps.Keys(prefixes)), maxOverrideReads) {
 		var txn sdk.Txn
 		for _, prefix := range chunk {
@@ -146,7 +148,8 @@ func (s *session) readOverrides(prefixes map[string]bool, f *follow.Frame, now t
 		}
 		for _, result := range r.Results {
 			for _, kv := range result.Get.KVs {
-				o, _ := discovery.DecodeOverride(discovery.Ref{}, kv.Value) // on error, o takes the instance out of service
+				o, _ := registry.DecodeOverride(registry.Ref{},
+					kv.Value) // on error, o takes the instance out of service
 				overrides[kv.Key] = &o
 			}
 		}
@@ -162,7 +165,7 @@ func (s *session) watchOverrides() {
 		watches sync.WaitGroup
 		mu      sync.Mutex // serializes the writes to changedRev
 	)
-	for _, prefix := range []string{discovery.NodeOverrideKey(""), keyspace.Overrides} {
+	for _, prefix := range []string{registry.NodeOverrideKey(""), keyspace.Overrides} {
 		watches.Go(func() {
 			c, err := cache.Open(ctx, cache.Config{Client: s.u.c.cfg.Client, Prefix: prefix, NoStaleStart: true})
 			if err != nil { // only if ctx has ended

@@ -4,13 +4,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestWorkersAreKeptApartFromInstancesWithEndpoints(t *testing.T) {
-	worker := discovery.Instance{NS: "default", Svc: "job", ID: "a", Node: "h1", Worker: true}
+	worker := registry.Instance{NS: "default", Svc: "job", ID: "a", Node: "h1", Worker: true}
 	server := worker
-	server.Worker, server.Endpoints = false, []discovery.Endpoint{{Addr: "10.0.0.1", Port: 80}}
+	server.Worker, server.Endpoints = false, []registry.Endpoint{{Addr: "10.0.0.1", Port: 80}}
 	has := func(s *Snapshot, instances, workers int) {
 		t.Helper()
 		v := s.Service("", "job")
@@ -22,7 +22,7 @@ func TestWorkersAreKeptApartFromInstancesWithEndpoints(t *testing.T) {
 	has(NewSnapshot(1, worker, server), 1, 0)
 	first := NewSnapshot(1, server, worker)
 	has(first, 0, 1)
-	failing := first.WithHealth(worker.Ref(), &discovery.Health{Status: discovery.StatusCritical})
+	failing := first.WithHealth(worker.Ref(), &registry.Health{Status: registry.StatusCritical})
 	has(failing, 0, 1)
 	if failing.Instance("", "job", "a").Serving || !first.Instance("", "job", "a").Serving {
 		t.Error("health must change the new snapshot, and only that")

@@ -10,10 +10,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/client/httpstatus"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/forget"
 	"github.com/musterhq/muster/sdk"
 )
@@ -30,7 +30,7 @@ type Source interface {
 // Client is the interface through which the API accesses the store. The API passes each request's
 // context to its methods. *sdk.Client implements it.
 type Client interface {
-	discovery.Operator
+	registry.Operator
 	KeepAliveOnce(ctx context.Context, id int64) (sdk.Lease, error)
 }
 
@@ -45,7 +45,7 @@ type leaseReader interface {
 type Config struct {
 	Source Source
 	Client Client
-	Naming discovery.Naming
+	Naming registry.Naming
 	// DefaultNode, if set, returns the node for a registration of the caller in ctx that names none.
 	DefaultNode func(ctx context.Context) string
 	// Permit returns an error unless the caller in ctx may read the keys with the given prefix. If
@@ -179,7 +179,7 @@ func (a *API) writeError(w http.ResponseWriter, q *http.Request, err error) {
 // clientMessage returns the message for the client. For authentication and permission errors, it
 // replaces the details of the store call with a remedy.
 func clientMessage(err error) string {
-	const remedy = "grant it with muster ctl role grant-permission ROLE readwrite " + discovery.Prefix + " --prefix"
+	const remedy = "grant it with muster ctl role grant-permission ROLE readwrite " + registry.Prefix + " --prefix"
 	switch {
 	case errors.Is(err, sdk.ErrUnauthenticated):
 		return "authentication required: send a user name and password, a token or a client certificate; " +
@@ -191,10 +191,10 @@ func clientMessage(err error) string {
 }
 
 var statuses = []httpstatus.Rule{
-	{Err: discovery.ErrInvalid, Status: http.StatusBadRequest},
-	{Err: discovery.ErrConflict, Status: http.StatusConflict},
-	{Err: discovery.ErrNotHeld, Status: http.StatusNotFound},
-	{Err: discovery.ErrNotRegistered, Status: http.StatusNotFound},
+	{Err: registry.ErrInvalid, Status: http.StatusBadRequest},
+	{Err: registry.ErrConflict, Status: http.StatusConflict},
+	{Err: registry.ErrNotHeld, Status: http.StatusNotFound},
+	{Err: registry.ErrNotRegistered, Status: http.StatusNotFound},
 	{Err: forget.ErrUp, Status: http.StatusConflict},
 	{Err: forget.ErrNoRecord, Status: http.StatusNotFound},
 	{Err: catalog.ErrUnknownDC, Status: http.StatusNotFound},

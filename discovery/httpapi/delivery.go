@@ -6,9 +6,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const (
@@ -20,9 +20,9 @@ const (
 // debts returns what is owed to the clients that watch the whole registry, and to those that follow
 // only some services, including one of the named ones.
 func (a *API) debts(names []catalog.ServiceName) []Debt {
-	debts := slices.Clone(a.cfg.Owed(discovery.Prefix))
+	debts := slices.Clone(a.cfg.Owed(registry.Prefix))
 	for _, n := range names {
-		debts = append(debts, a.cfg.Owed(discovery.Ref{NS: n.NS, Svc: n.Name}.InstanceKey())...)
+		debts = append(debts, a.cfg.Owed(registry.Ref{NS: n.NS, Svc: n.Name}.InstanceKey())...)
 	}
 	return debts
 }
@@ -83,7 +83,7 @@ func (a *API) awaitDelivery(w http.ResponseWriter, q *http.Request) error {
 			}
 			out.Late = append(out.Late, a.hub.lagging(names, rev)...)
 			for _, n := range names {
-				out.TTL = max(out.TTL, discovery.DefaultDNSTTL)
+				out.TTL = max(out.TTL, registry.DefaultDNSTTL)
 				if s := snap.Service(n.NS, n.Name); s != nil {
 					out.TTL = max(out.TTL, s.Policy.DNSTTL)
 				}

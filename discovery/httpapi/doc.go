@@ -15,7 +15,7 @@
 // Each registration is attached to a lease, and one lease can serve all registrations of a process.
 // The response gives the TTL and the renewal interval. A renewal returns 404 if the client must
 // register again, and 409 if another live program has taken over the instance. Marker keys on the
-// lease (discovery.RegistryConfig.Held) let any member detect both cases. A renewal never recreates
+// lease (registry.Config.Held) let any member detect both cases. A renewal never recreates
 // a lease or a registration. Changes to an instance that a registrar owns fail with 409.
 //
 // # Reads

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/client/httpstatus"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/forget"
 	"github.com/musterhq/muster/sdk"
 )
@@ -28,7 +28,7 @@ func (a *API) forgetStore() (forget.Store, error) {
 // forgetNode deletes the records of a host that is lost or has left.
 func (a *API) forgetNode(w http.ResponseWriter, q *http.Request) error {
 	node := pathNode(q)
-	if node == "" || discovery.Label(node) != node {
+	if node == "" || registry.Label(node) != node {
 		return httpx.Errorf(http.StatusBadRequest, "%.80q is not a node name: GET /v1/nodes lists the names", node)
 	}
 	store, err := a.forgetStore()

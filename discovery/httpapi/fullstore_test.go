@@ -8,8 +8,8 @@ import (
 
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )
@@ -47,7 +47,8 @@ func TestAFullStoreTakesFailuresOverHTTP(t *testing.T) {
 				code, renewal := c.within, http.StatusOK
 				for size := 32 << 10; beyond && size > 0; {
 					code, renewal = c.beyond, http.StatusNotFound
-					if _, err := client.Put(t.Context(), discovery.Prefix+"note/x", make([]byte, size)); errors.Is(err, sdk.ErrNoSpace) {
+					if _, err := client.Put(t.Context(), registry.Prefix+"note/x",
+						make([]byte, size)); errors.Is(err, sdk.ErrNoSpace) {
 						size /= 4
 					} else {
 						must(err)
@@ -56,9 +57,10 @@ func TestAFullStoreTakesFailuresOverHTTP(t *testing.T) {
 
 				must(m.send(t, code, c.method, c.path, c.body, nil))
 				must(m.send(t, renewal, http.MethodPost, "/v1/leases/"+g.Lease+"/renew", "", nil))
-				records, _, err := discovery.NewRegistry(discovery.RegistryConfig{Store: client}).List(t.Context(), "", "")
+				records, _, err := registry.New(registry.Config{Store: client}).List(t.Context(), "", "")
 				must(err)
-				if beyond != (len(records) == 0) || !beyond && discovery.Effective(&records[0].Instance, records[0].Health, records[0].Override, false).Serving() {
+				if beyond != (len(records) == 0) || !beyond &&
+					registry.Effective(&records[0].Instance, records[0].Health, records[0].Override, false).Serving() {
 					t.Errorf("%s, beyond the reserve: %t: the registry has %+v", name, beyond, records)
 				}
 			})

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -22,8 +22,10 @@ type fixed struct{ snap *catalog.Snapshot }
 func (f fixed) Snapshot() *catalog.Snapshot { return f.snap }
 func (fixed) Staleness() time.Duration      { return 90 * time.Second }
 
-func instanceOf(id string, port uint32) discovery.Instance {
-	return discovery.Instance{ID: id, NS: "default", Svc: "web", Endpoints: []discovery.Endpoint{{Addr: "10.0.0.7", Port: port}}}
+func instanceOf(id string, port uint32) registry.Instance {
+	return registry.Instance{
+		ID: id, NS: "default", Svc: "web", Endpoints: []registry.Endpoint{{Addr: "10.0.0.7", Port: port}},
+	}
 }
 
 func serveGet(t *testing.T, cfg Config, path string, header ...string) *httptest.ResponseRecorder {
@@ -98,7 +100,7 @@ func TestChangeWakesOnlyWatchersOfItsService(t *testing.T) {
 }
 
 func TestDifferenceIgnoresInvisibleChanges(t *testing.T) {
-	view := func(rev int64, in ...discovery.Instance) []*catalog.InstanceView {
+	view := func(rev int64, in ...registry.Instance) []*catalog.InstanceView {
 		return filter{}.choose(catalog.NewSnapshot(rev, in...).Service("", "web"), fullVisibility)
 	}
 	changed, removed := fullVisibility.difference(

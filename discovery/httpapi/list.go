@@ -4,9 +4,9 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/verdict"
 )
 
@@ -73,11 +73,11 @@ func summarize(v *catalog.ServiceView) Summary {
 	}
 	for _, i := range v.Instances {
 		switch i.Status {
-		case discovery.StatusPassing:
+		case registry.StatusPassing:
 			out.Passing++
-		case discovery.StatusWarning:
+		case registry.StatusWarning:
 			out.Warning++
-		case discovery.StatusCritical:
+		case registry.StatusCritical:
 			out.Critical++
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -111,7 +111,7 @@ func (m *member) permit(ctx context.Context, prefix string) error {
 	}
 	if slices.ContainsFunc(strings.Fields(m.fault("closed")), func(closed string) bool {
 		if closed[0] != '/' {
-			closed = discovery.Prefix + closed
+			closed = registry.Prefix + closed
 		}
 		return strings.HasPrefix(closed, prefix) || strings.HasPrefix(prefix, closed)
 	}) {

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -45,10 +45,11 @@ func (m *registryModel) connectBehind(t *testing.T, r *reader, steps int) error 
 
 // restricted looks up a service several times, each time with one key prefix forbidden. The
 // statuses in the response must not reveal the contents of the forbidden keys.
-func (m *registryModel) restricted(t *testing.T, of discovery.Ref) error {
+func (m *registryModel) restricted(t *testing.T, of registry.Ref) error {
 	of.ID = ""
 	for closed, secret := range map[string]string{
-		of.HealthKey(): "WARNING CRITICAL", of.OverrideKey(): "MAINTENANCE", discovery.NodeOverrideKey(""): "MAINTENANCE", discovery.SuspectMark: "SUSPECT",
+		of.HealthKey(): "WARNING CRITICAL", of.OverrideKey(): "MAINTENANCE",
+		registry.NodeOverrideKey(""): "MAINTENANCE", registry.SuspectMark: "SUSPECT",
 	} {
 		mux := http.NewServeMux()
 		api := New(Config{Source: m.source, Client: m.store.Client, Permit: func(_ context.Context, prefix string) error {

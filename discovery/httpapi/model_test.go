@@ -18,9 +18,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 	"github.com/musterhq/muster/internal/testutil/registrytest"
 )
@@ -297,7 +297,7 @@ func (r *reader) disconnect() {
 
 // settle waits until the stream of reader r has been sent the change made at revision rev.
 func (m *registryModel) settle(r *reader, rev int64) error {
-	names := []catalog.ServiceName{{NS: discovery.DefaultNamespace, Name: r.wanted.service}}
+	names := []catalog.ServiceName{{NS: registry.DefaultNamespace, Name: r.wanted.service}}
 	for began := time.Now(); len(m.api.hub.lagging(names, rev)) > 0; runtime.Gosched() {
 		if time.Since(began) > 5*time.Second {
 			return fmt.Errorf("the stream of %v was not sent revision %d", r.wanted, rev)
@@ -432,7 +432,7 @@ func playRegistry(store *registrytest.Store) modeltest.Play {
 
 func (m *registryModel) step(t *testing.T, h *modeltest.History, s modeltest.Step) error {
 	service, id := []string{"api", "web"}[s[1]&1], string('a'+rune(s[1]>>1&3))
-	ref := discovery.Ref{NS: discovery.DefaultNamespace, Svc: service, ID: id}
+	ref := registry.Ref{NS: registry.DefaultNamespace, Svc: service, ID: id}
 	r, exists := m.all[service][id]
 	w := wanted{
 		service: service, zone: []string{"", "", "z0", "z1"}[s[2]&3], tags: subsetOf(s[3] & (s[3] >> 3)),
@@ -442,12 +442,12 @@ func (m *registryModel) step(t *testing.T, h *modeltest.History, s modeltest.Ste
 	case 0, 1, 2:
 		r = registered{id: id, zone: fmt.Sprint("z", s[2]&1), node: fmt.Sprint("h", s[2]>>1&1), tags: subsetOf(s[3] & 7), health: r.health, decided: r.decided, lease: int64(s[2] >> 2 & 1)}
 		r.host, r.suspect = m.hosts[r.node], m.suspect[r.lease]
-		in := discovery.Instance{
-			ID: id, NS: ref.NS, Svc: service, Node: r.node, Tags: r.tags, Locality: discovery.Locality{Zone: r.zone},
-			Endpoints: []discovery.Endpoint{{Addr: "10.0.0.1", Port: 80}},
+		in := registry.Instance{
+			ID: id, NS: ref.NS, Svc: service, Node: r.node, Tags: r.tags, Locality: registry.Locality{Zone: r.zone},
+			Endpoints: []registry.Endpoint{{Addr: "10.0.0.1", Port: 80}},
 		}
 		if s[3]>>3&7 == 0 {
-			r.state, in.State = "DRAINING", discovery.StateDraining
+			r.state, in.State = "DRAINING", registry.StateDraining
 		}
 		h.Logf("register %s/%s %v in %s on %s %s with lease %d", service, id, r.tags, r.zone, r.node, r.state, r.lease+1)
 		m.all[service][id] = r
@@ -461,11 +461,11 @@ func (m *registryModel) step(t *testing.T, h *modeltest.History, s modeltest.Ste
 		if !exists {
 			return nil
 		}
-		is := []discovery.Status{0, discovery.StatusPassing, discovery.StatusWarning, discovery.StatusCritical}[s[2]&3]
+		is := []registry.Status{0, registry.StatusPassing, registry.StatusWarning, registry.StatusCritical}[s[2]&3]
 		var value []byte
 		r.health = ""
 		if is != 0 {
-			r.health, value = is.String(), (&discovery.Health{Status: is}).Encode()
+			r.health, value = is.String(), (&registry.Health{Status: is}).Encode()
 		}
 		h.Logf("%s/%s is %s", service, id, r.health)
 		m.all[service][id] = r
@@ -490,7 +490,7 @@ func (m *registryModel) step(t *testing.T, h *modeltest.History, s modeltest.Ste
 				}
 			}
 		}
-		m.store.Write(map[string][]byte{discovery.NodeOverrideKey(host): override(decided)})
+		m.store.Write(map[string][]byte{registry.NodeOverrideKey(host): override(decided)})
 	case 8:
 		if s[2]&1 != 0 {
 			m.toggle(h, int64(s[1]&1))
@@ -556,14 +556,14 @@ func (m *registryModel) toggle(h *modeltest.History, lease int64) {
 	}
 	h.Logf("lease %d is suspect: %t", lease+1, is)
 	mark := map[bool][]byte{true: []byte("x")}[is]
-	m.store.Write(map[string][]byte{discovery.SuspectMark + strconv.FormatInt(lease+1, 16): mark})
+	m.store.Write(map[string][]byte{registry.SuspectMark + strconv.FormatInt(lease+1, 16): mark})
 }
 
 func override(admin string) []byte {
 	if admin == "" {
 		return nil
 	}
-	return (&discovery.Override{Admin: admin}).Encode()
+	return (&registry.Override{Admin: admin}).Encode()
 }
 
 func TestReadersMatchTheModel(t *testing.T) {

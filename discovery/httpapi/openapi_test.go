@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // description holds the parts of the OpenAPI document that a client generator reads.
@@ -83,13 +83,15 @@ func (d *description) mismatch(at string, schema map[string]any, v any) string {
 
 func TestResponsesMatchSchemas(t *testing.T) {
 	full := instanceOf("a", 80)
-	full.Tags, full.Meta, full.Node, full.Zero = []string{"v1"}, map[string]string{"k": "v"}, "h1", discovery.Zeros{Weight: true, WarnWeight: true, Priority: true}
+	full.Tags, full.Meta, full.Node, full.Zero = []string{"v1"}, map[string]string{"k": "v"}, "h1", registry.Zeros{
+		Weight: true, WarnWeight: true, Priority: true,
+	}
 	full.Endpoints[0].ZeroWeight = true
 	plain := instanceOf("b", 80)
-	records := []discovery.Record{{
+	records := []registry.Record{{
 		Ref: full.Ref(), Instance: full, Rev: 7,
-		Health:   &discovery.Health{Status: discovery.StatusCritical, Reason: "no database"},
-		Override: &discovery.Override{Admin: discovery.AdminDrain, By: "ann", Reason: "new disk", UntilUnix: 1},
+		Health:   &registry.Health{Status: registry.StatusCritical, Reason: "no database"},
+		Override: &registry.Override{Admin: registry.AdminDrain, By: "ann", Reason: "new disk", UntilUnix: 1},
 	}, {Ref: plain.Ref(), Instance: plain, Rev: 7}}
 	cfg, d := Config{Source: fixed{catalog.FromRecords(7, records)}}, described(t)
 	for _, path := range []string{

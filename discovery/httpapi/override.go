@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/client/httpstatus"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -23,7 +23,7 @@ func (a *API) drain(w http.ResponseWriter, q *http.Request) error {
 			return err
 		}
 	}
-	return a.overrideInstance(w, q, Override{State: discovery.AdminDrain, Decision: d})
+	return a.overrideInstance(w, q, Override{State: registry.AdminDrain, Decision: d})
 }
 
 func (a *API) override(w http.ResponseWriter, q *http.Request) error {
@@ -39,8 +39,8 @@ func (a *API) overrideInstance(w http.ResponseWriter, q *http.Request, o Overrid
 	if err != nil {
 		return err
 	}
-	return a.storeOverride(w, q, o, func(o discovery.Override, d time.Duration) (discovery.Decision, error) {
-		return discovery.SetOverride(q.Context(), a.cfg.Client, ref, o, d)
+	return a.storeOverride(w, q, o, func(o registry.Override, d time.Duration) (registry.Decision, error) {
+		return registry.SetOverride(q.Context(), a.cfg.Client, ref, o, d)
 	})
 }
 
@@ -52,21 +52,25 @@ func (a *API) overrideNode(w http.ResponseWriter, q *http.Request) error {
 	if _, err := decodeBody(q, &o, "for"); err != nil {
 		return err
 	}
-	return a.storeOverride(w, q, o, func(o discovery.Override, d time.Duration) (discovery.Decision, error) {
-		return discovery.SetNodeOverride(q.Context(), a.cfg.Client, pathNode(q), o, d)
+	return a.storeOverride(w, q, o, func(o registry.Override, d time.Duration) (registry.Decision, error) {
+		return registry.SetNodeOverride(q.Context(), a.cfg.Client, pathNode(q), o, d)
 	})
 }
 
-func (a *API) storeOverride(w http.ResponseWriter, q *http.Request, o Override, set func(discovery.Override, time.Duration) (discovery.Decision, error)) error {
+func (a *API) storeOverride(
+	w http.ResponseWriter, q *http.Request, o Override,
+	set func(registry.Override, time.Duration) (registry.Decision, error),
+) error {
 	if o.Until != 0 || o.Rev != 0 {
 		return httpx.Errorf(http.StatusBadRequest, "the fields 'until' and 'rev' are read-only: set the duration in seconds with the field 'for'")
 	}
-	if o.For < 0 || o.For > int64(discovery.MaxOverride/time.Second) {
-		return httpx.Errorf(http.StatusBadRequest, "for: %d is out of range: use 1 to %d seconds", o.For, int64(discovery.MaxOverride/time.Second))
+	if o.For < 0 || o.For > int64(registry.MaxOverride/time.Second) {
+		return httpx.Errorf(http.StatusBadRequest, "for: %d is out of range: use 1 to %d seconds",
+			o.For, int64(registry.MaxOverride/time.Second))
 	}
 	o.By = author(q, o.By)
-	stored, err := set(discovery.Override{Admin: o.State, Weight: o.Weight, By: o.By, Reason: o.Reason},
-		cmp.Or(time.Duration(o.For)*time.Second, discovery.DefaultOverride))
+	stored, err := set(registry.Override{Admin: o.State, Weight: o.Weight, By: o.By, Reason: o.Reason},
+		cmp.Or(time.Duration(o.For)*time.Second, registry.DefaultOverride))
 	if err != nil {
 		return explainOperatorDenial(err)
 	}
@@ -100,7 +104,7 @@ func (a *API) resume(w http.ResponseWriter, q *http.Request) error {
 		return err
 	}
 	by, reason := q.URL.Query().Get("by"), q.URL.Query().Get("reason")
-	if _, err := discovery.EndOverride(q.Context(), a.cfg.Client, ref, author(q, by), reason); err != nil {
+	if _, err := registry.EndOverride(q.Context(), a.cfg.Client, ref, author(q, by), reason); err != nil {
 		return explainOperatorDenial(err)
 	}
 	w.WriteHeader(http.StatusNoContent)
@@ -109,7 +113,7 @@ func (a *API) resume(w http.ResponseWriter, q *http.Request) error {
 
 func (a *API) resumeNode(w http.ResponseWriter, q *http.Request) error {
 	by, reason := q.URL.Query().Get("by"), q.URL.Query().Get("reason")
-	if _, err := discovery.EndNodeOverride(q.Context(), a.cfg.Client, pathNode(q), author(q, by), reason); err != nil {
+	if _, err := registry.EndNodeOverride(q.Context(), a.cfg.Client, pathNode(q), author(q, by), reason); err != nil {
 		return explainOperatorDenial(err)
 	}
 	w.WriteHeader(http.StatusNoContent)

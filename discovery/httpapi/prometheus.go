@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A TargetGroup is one entry of a Prometheus http_sd response.
@@ -68,22 +68,22 @@ func (a *API) targets(w http.ResponseWriter, q *http.Request) error {
 
 // scrapeEndpoints returns the endpoints with the given names. If names is empty, it returns the
 // endpoint named "metrics" if there is one, and otherwise the first endpoint.
-func scrapeEndpoints(in *discovery.Instance, names []string) []*discovery.Endpoint {
-	var out []*discovery.Endpoint
+func scrapeEndpoints(in *registry.Instance, names []string) []*registry.Endpoint {
+	var out []*registry.Endpoint
 	for k := range in.Endpoints {
 		if e := &in.Endpoints[k]; len(names) == 0 && e.Name == "metrics" {
-			return []*discovery.Endpoint{e}
+			return []*registry.Endpoint{e}
 		} else if slices.Contains(names, e.Name) {
 			out = append(out, e)
 		}
 	}
 	if len(names) == 0 && len(in.Endpoints) > 0 {
-		return []*discovery.Endpoint{&in.Endpoints[0]}
+		return []*registry.Endpoint{&in.Endpoints[0]}
 	}
 	return out
 }
 
-func (s visibility) labels(v *catalog.InstanceView, e *discovery.Endpoint, dc string) map[string]string {
+func (s visibility) labels(v *catalog.InstanceView, e *registry.Endpoint, dc string) map[string]string {
 	const meta = "__meta_muster_"
 	in := &v.Instance
 	l := map[string]string{

@@ -7,16 +7,16 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestQueryIsAppliedOrRejected(t *testing.T) {
-	in := func(svc, id, zone string, tags ...string) discovery.Instance {
+	in := func(svc, id, zone string, tags ...string) registry.Instance {
 		i := instanceOf(id, 80)
 		i.Svc, i.Tags, i.Locality.Zone = svc, tags, zone
-		i.Endpoints = append(i.Endpoints, discovery.Endpoint{Name: "admin", Addr: "10.0.0.7", Port: 81})
+		i.Endpoints = append(i.Endpoints, registry.Endpoint{Name: "admin", Addr: "10.0.0.7", Port: 81})
 		return i
 	}
 	cfg := Config{Source: fixed{catalog.NewSnapshot(7, in("web", "a", "z1", "v1", "v2"), in("web", "b", "z2", "v2"), in("web", "c", "z3"), in("api", "d", "z1"), in("db", "e", "z1"))}}

@@ -11,10 +11,10 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/client/httpstatus"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -92,7 +92,7 @@ func (a *API) withRequestedDC(q *http.Request) (*http.Request, error) {
 	if query.Get("dc") == "" {
 		return q, nil
 	}
-	dc, err := discovery.ParseDC(query.Get("dc"))
+	dc, err := registry.ParseDC(query.Get("dc"))
 	switch s := a.cfg.Source.Snapshot(); {
 	case err != nil:
 		return q, err
@@ -246,9 +246,9 @@ func (s *follower) mayHaveRemote(ctx context.Context, snap *catalog.Snapshot, n 
 		v := snap.Service(n.NS, n.Name)
 		return v != nil && len(v.Policy.Failover) > 0
 	}
-	r, err := s.api.cfg.Client.Get(asMember(ctx), discovery.ServiceKey(n.NS, n.Name), sdk.WithRev(rev))
+	r, err := s.api.cfg.Client.Get(asMember(ctx), registry.ServiceKey(n.NS, n.Name), sdk.WithRev(rev))
 	kv, _ := r.First()
 	// a missing or unreadable policy has no failover
-	policy, _ := discovery.DecodeService(n.NS, n.Name, kv.Value)
+	policy, _ := registry.DecodeService(n.NS, n.Name, kv.Value)
 	return err != nil || len(policy.Failover) > 0
 }

@@ -7,9 +7,9 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -60,7 +60,7 @@ func leaseEndedError(lease int64) error {
 // lossError returns the error for lost registrations. Some may have been removed, and others taken
 // over by another program. If there are both kinds, the error lists the removed ones, because they
 // can be registered again without displacing anyone.
-func (a *API) lossError(ctx context.Context, lease int64, losses []discovery.Loss) error {
+func (a *API) lossError(ctx context.Context, lease int64, losses []registry.Loss) error {
 	var gone, taken []string
 	var by string
 	for _, l := range losses {
@@ -81,16 +81,16 @@ func (a *API) lossError(ctx context.Context, lease int64, losses []discovery.Los
 		by, strings.Join(taken, ", ")), taken}
 }
 
-// formatRef formats ref in the form that discovery.ParseRef accepts.
-func formatRef(ref discovery.Ref) string {
-	if ref.NS == discovery.DefaultNamespace {
+// formatRef formats ref in the form that registry.ParseRef accepts.
+func formatRef(ref registry.Ref) string {
+	if ref.NS == registry.DefaultNamespace {
 		return ref.Svc + "/" + ref.ID
 	}
 	return ref.Svc + "." + ref.NS + "/" + ref.ID
 }
 
 // isSuspect reports whether the lease of an instance is overdue.
-func (a *API) isSuspect(ctx context.Context, rec *discovery.Record) bool {
+func (a *API) isSuspect(ctx context.Context, rec *registry.Record) bool {
 	s, ref := a.cfg.Source.Snapshot(), rec.Ref
 	if s == nil {
 		return false
@@ -98,7 +98,7 @@ func (a *API) isSuspect(ctx context.Context, rec *discovery.Record) bool {
 	if !s.Knows(catalog.ServiceTopic(ref.NS, ref.Svc)) {
 		// Read the one key instead of following the service. After an error, the next renewal
 		// checks again.
-		r, err := a.cfg.Client.Get(asMember(ctx), fmt.Sprintf("%s%016x", discovery.SuspectMark, uint64(rec.Lease)))
+		r, err := a.cfg.Client.Get(asMember(ctx), fmt.Sprintf("%s%016x", registry.SuspectMark, uint64(rec.Lease)))
 		return err == nil && len(r.KVs) > 0
 	}
 	v := s.Instance(ref.NS, ref.Svc, ref.ID)

@@ -12,13 +12,13 @@ import (
 
 	"golang.org/x/text/unicode/norm"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // maxSearch limits the length of a search text in bytes. No field that is searched is longer.
-const maxSearch = 2 * discovery.MaxText
+const maxSearch = 2 * registry.MaxText
 
 // A search selects the services in whose names, hosts, addresses or tags a text occurs.
 type search struct {
@@ -108,7 +108,7 @@ func (s *search) matches(v *catalog.ServiceView) bool {
 	name := v.Name
 	// Leave out the default namespace unless the text may name it. Otherwise a text such as "a"
 	// would select every service.
-	if v.NS != discovery.DefaultNamespace || strings.Contains(s.text, ".") {
+	if v.NS != registry.DefaultNamespace || strings.Contains(s.text, ".") {
 		name += "." + v.NS
 	}
 	return s.occursIn(name) || s.occursIn(originalName(v)) || s.atIP[catalog.ServiceName{NS: v.NS, Name: v.Name}] ||

@@ -9,22 +9,31 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestSearchSelectsServices(t *testing.T) {
-	at := func(addr string, port uint32) []discovery.Endpoint {
-		return []discovery.Endpoint{{Addr: addr, Port: port}}
+	at := func(addr string, port uint32) []registry.Endpoint {
+		return []registry.Endpoint{{Addr: addr, Port: port}}
 	}
-	free := discovery.Label("Café_ΟΔΟΣ")
+	free := registry.Label("Café_ΟΔΟΣ")
 	cfg := Config{Source: fixed{catalog.NewSnapshot(7,
-		discovery.Instance{ID: "a", NS: "default", Svc: "web", Node: "h1", Tags: []string{"Blue"}, Endpoints: at("10.0.0.7", 80)},
-		discovery.Instance{ID: "b", NS: "default", Svc: "web", Node: "h2", Hostname: "Rack9.Example", Endpoints: at("10.0.0.8", 81)},
-		discovery.Instance{ID: "a", NS: "shop", Svc: "db", Node: "h2", Endpoints: at("fd00::7", 5432), TaggedAddrs: map[string]string{"wan": "192.0.2.1"}},
-		discovery.Instance{ID: "a", NS: "default", Svc: free, OriginalName: "Café_ΟΔΟΣ", Endpoints: at("Files.Example", 21)},
-		discovery.Instance{ID: "a", NS: "default", Svc: "spoof", OriginalName: "Bank_1", Endpoints: at("10.1.1.1", 1)},
-		discovery.Instance{ID: "w", NS: "shop", Svc: "db", Node: "h3", Worker: true, Addr: "10.9.9.9"},
+		registry.Instance{
+			ID: "a", NS: "default", Svc: "web", Node: "h1", Tags: []string{"Blue"}, Endpoints: at("10.0.0.7", 80),
+		},
+		registry.Instance{
+			ID: "b", NS: "default", Svc: "web", Node: "h2", Hostname: "Rack9.Example", Endpoints: at("10.0.0.8", 81),
+		},
+		registry.Instance{
+			ID: "a", NS: "shop", Svc: "db", Node: "h2", Endpoints: at("fd00::7", 5432),
+			TaggedAddrs: map[string]string{"wan": "192.0.2.1"},
+		},
+		registry.Instance{
+			ID: "a", NS: "default", Svc: free, OriginalName: "Café_ΟΔΟΣ", Endpoints: at("Files.Example", 21),
+		},
+		registry.Instance{ID: "a", NS: "default", Svc: "spoof", OriginalName: "Bank_1", Endpoints: at("10.1.1.1", 1)},
+		registry.Instance{ID: "w", NS: "shop", Svc: "db", Node: "h3", Worker: true, Addr: "10.9.9.9"},
 	)}}
 	for _, c := range []struct{ text, params, want string }{
 		{text: "", want: free + " spoof web db"},
@@ -81,12 +90,14 @@ func TestSearchSelectsServices(t *testing.T) {
 
 // BenchmarkLists lists a registry of 170,000 instances in 2,000 services on 10,000 hosts.
 func BenchmarkLists(b *testing.B) {
-	instances := make([]discovery.Instance, 170_000)
+	instances := make([]registry.Instance, 170_000)
 	for i := range instances {
 		name, host := fmt.Sprint("Service_", i%2000), i/17
-		instances[i] = discovery.Instance{
-			ID: fmt.Sprint("i", i), NS: "default", Svc: discovery.Label(name), OriginalName: name, Node: fmt.Sprint("host-", host), Hostname: fmt.Sprint("Host-", host, ".example"),
-			Tags: []string{"v2", "Canary"}, Endpoints: []discovery.Endpoint{{Addr: fmt.Sprintf("10.0.%d.%d", host/250, host%250), Port: 80}},
+		instances[i] = registry.Instance{
+			ID: fmt.Sprint("i", i), NS: "default", Svc: registry.Label(name), OriginalName: name,
+			Node: fmt.Sprint("host-", host), Hostname: fmt.Sprint("Host-", host, ".example"),
+			Tags:      []string{"v2", "Canary"},
+			Endpoints: []registry.Endpoint{{Addr: fmt.Sprintf("10.0.%d.%d", host/250, host%250), Port: 80}},
 		}
 	}
 	mux := http.NewServeMux()
@@ -108,15 +119,15 @@ func BenchmarkLists(b *testing.B) {
 }
 
 func TestServicesAreListedWithTagsOnRequest(t *testing.T) {
-	endpoints := []discovery.Endpoint{{Addr: "10.0.0.7", Port: 80}}
-	instances := []discovery.Instance{
+	endpoints := []registry.Endpoint{{Addr: "10.0.0.7", Port: 80}}
+	instances := []registry.Instance{
 		{ID: "a", NS: "default", Svc: "web", Tags: []string{"v2", "blue"}, Endpoints: endpoints},
 		{ID: "w", NS: "default", Svc: "web", Tags: []string{"v2", "cron"}, Worker: true},
 		{ID: "a", NS: "shop", Svc: "web", Endpoints: endpoints},
 	}
 	for i := range 2 * maxListedTags {
 		id := fmt.Sprint("shard-", i)
-		shard := discovery.Instance{ID: id, NS: "shop", Svc: "db", Tags: []string{id}, Worker: true}
+		shard := registry.Instance{ID: id, NS: "shop", Svc: "db", Tags: []string{id}, Worker: true}
 		instances = append(instances, shard)
 	}
 	cfg := Config{Source: fixed{catalog.NewSnapshot(7, instances...)}}

@@ -11,11 +11,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/base/simbug"
 	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -39,7 +39,7 @@ func (a *API) watch(w http.ResponseWriter, q *http.Request) error {
 func parseServices(services []string) ([]catalog.ServiceName, error) {
 	var names []catalog.ServiceName
 	for _, s := range services {
-		ns, svc, err := discovery.ParseService(s)
+		ns, svc, err := registry.ParseService(s)
 		if err != nil {
 			return nil, err
 		}

@@ -13,8 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/partialtest"
 	"github.com/musterhq/muster/sdk"
 )
@@ -236,7 +236,7 @@ func TestWritesSeeInstancesThatAreNotFollowed(t *testing.T) {
 		expect(`PUT /v1/services/web/instances/a {"endpoints":[{"addr":"10.0.0.1","port":80}],"ttl":600}`, http.StatusOK)
 		c.Write(`inst web/a 10.0.0.2:80 node=h1 lease=7 {"owner":"registrar/h1"}`)
 		expect("POST /v1/leases/a1/renew", http.StatusConflict)
-		c.Write("key " + discovery.SuspectMark + "0000000000000007 x")
+		c.Write("key " + registry.SuspectMark + "0000000000000007 x")
 		expect("POST /v1/leases/a1/renew", http.StatusNotFound)
 		if len(s.subscribed) > 0 {
 			t.Errorf("renewals subscribed to %q", s.subscribed)

@@ -14,8 +14,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/golden"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
@@ -73,7 +73,7 @@ func (d *dialogue) step(step string) (out string) {
 		must.Do(d.t, err)
 		out = fmt.Sprintf("%x\n", slices.Sorted(slices.Values(ids)))
 	case verb == "stored":
-		r, err := d.m.Client.Get(ctx, discovery.Prefix+rest, sdk.WithPrefix())
+		r, err := d.m.Client.Get(ctx, registry.Prefix+rest, sdk.WithPrefix())
 		must.Do(d.t, err)
 		for _, kv := range r.KVs {
 			out += fmt.Sprintf("%s rev %d lease %x %s\n", kv.Key, kv.ModRevision, kv.Lease, milliseconds.ReplaceAll(kv.Value, []byte("${1}…")))

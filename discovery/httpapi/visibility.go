@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -25,7 +25,7 @@ var fullVisibility = visibility{true, true, true}
 // returns an error if the caller may not read the service at all. Call it after taking the
 // snapshot, so that a caller never sees changes made after its permission was revoked.
 func (a *API) visibility(ctx context.Context, n catalog.ServiceName) (visibility, error) {
-	err := a.permit(ctx, discovery.Prefix)
+	err := a.permit(ctx, registry.Prefix)
 	if err == nil {
 		return fullVisibility, nil
 	}
@@ -33,15 +33,15 @@ func (a *API) visibility(ctx context.Context, n catalog.ServiceName) (visibility
 		// a list or count of all services needs permission for the whole registry
 		return visibility{}, err
 	}
-	of := discovery.Ref{NS: n.NS, Svc: n.Name}
+	of := registry.Ref{NS: n.NS, Svc: n.Name}
 	if err := a.permit(ctx, of.InstanceKey()); err != nil {
 		return visibility{}, err
 	}
 	may := func(prefix string) bool { return a.permit(ctx, prefix) == nil }
 	return visibility{
 		health:    may(of.HealthKey()),
-		overrides: may(of.OverrideKey()) && may(discovery.NodeOverrideKey("")),
-		suspects:  may(discovery.SuspectMark),
+		overrides: may(of.OverrideKey()) && may(registry.NodeOverrideKey("")),
+		suspects:  may(registry.SuspectMark),
 	}, nil
 }
 
@@ -60,7 +60,7 @@ func (a *API) visibilities(ctx context.Context, names []catalog.ServiceName) ([]
 
 // status returns an instance's status as derived from the visible fields. It returns UNKNOWN if the
 // instance gets no traffic for a reason that the caller may not see.
-func (s visibility) status(v *catalog.InstanceView) discovery.Status {
+func (s visibility) status(v *catalog.InstanceView) registry.Status {
 	if s == fullVisibility {
 		return v.Status
 	}
@@ -71,9 +71,9 @@ func (s visibility) status(v *catalog.InstanceView) discovery.Status {
 	if !s.overrides {
 		decision = nil
 	}
-	st := discovery.Effective(&v.Instance, health, decision, v.Suspect && s.suspects)
-	if st.Serving() && st != discovery.StatusSuspect && st != v.Status && !v.Serving {
-		return discovery.StatusUnknown
+	st := registry.Effective(&v.Instance, health, decision, v.Suspect && s.suspects)
+	if st.Serving() && st != registry.StatusSuspect && st != v.Status && !v.Serving {
+		return registry.StatusUnknown
 	}
 	return st
 }
@@ -109,6 +109,6 @@ func (a *API) syncSource(ctx context.Context) bool {
 	}
 	ctx, cancel := context.WithTimeout(asMember(ctx), catchUpTimeout)
 	defer cancel()
-	r, err := a.cfg.Client.Get(ctx, discovery.Prefix, sdk.WithCountOnly())
+	r, err := a.cfg.Client.Get(ctx, registry.Prefix, sdk.WithCountOnly())
 	return err == nil && a.cfg.Await(ctx, r.Header.Revision) == nil
 }

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // Endpoint is one address and port on which an instance listens.
@@ -174,22 +174,23 @@ type Services struct {
 }
 
 // instance converts the registration to the stored record.
-func (r *Registration) instance(ref discovery.Ref) discovery.Instance {
-	in := discovery.Instance{
+func (r *Registration) instance(ref registry.Ref) registry.Instance {
+	in := registry.Instance{
 		ID: ref.ID, NS: ref.NS, Svc: ref.Svc, Owner: owner,
 		Node: r.Node, Version: r.Version, Tags: r.Tags, Meta: r.Meta, TaggedAddrs: r.TaggedAddrs,
 		Weight: r.Weight, WarnWeight: r.WarnWeight, Priority: r.Priority,
-		Locality: discovery.Locality{Region: r.Region, Zone: r.Zone},
+		Locality: registry.Locality{Region: r.Region, Zone: r.Zone},
 	}
 	for _, e := range r.Endpoints {
-		in.Endpoints = append(in.Endpoints, discovery.Endpoint{Name: e.Name, Proto: e.Proto, Addr: e.Addr, Port: e.Port, App: e.App, Weight: e.Weight})
+		in.Endpoints = append(in.Endpoints,
+			registry.Endpoint{Name: e.Name, Proto: e.Proto, Addr: e.Addr, Port: e.Port, App: e.App, Weight: e.Weight})
 	}
 	return in
 }
 
 // markZeros records which numbers in the raw JSON of a registration are explicitly 0. The
 // Registration type cannot tell an explicit 0 from an omitted number, which gets a default.
-func markZeros(in *discovery.Instance, raw []byte) {
+func markZeros(in *registry.Instance, raw []byte) {
 	type numbers struct {
 		Weight     *uint32 `json:"weight"`
 		WarnWeight *uint32 `json:"warn_weight"`
@@ -203,7 +204,9 @@ func markZeros(in *discovery.Instance, raw []byte) {
 		return // unreachable: raw has already been decoded once
 	}
 	zero := func(n *uint32) bool { return n != nil && *n == 0 }
-	in.Zero = discovery.Zeros{Weight: zero(given.Weight), WarnWeight: zero(given.WarnWeight), Priority: zero(given.Priority)}
+	in.Zero = registry.Zeros{
+		Weight: zero(given.Weight), WarnWeight: zero(given.WarnWeight), Priority: zero(given.Priority),
+	}
 	for k := range in.Endpoints {
 		in.Endpoints[k].ZeroWeight = zero(given.Endpoints[k].Weight)
 	}
@@ -245,11 +248,12 @@ func (s visibility) toInstance(v *catalog.InstanceView) Instance {
 		OriginalName: in.OriginalName, OriginalID: in.OriginalID,
 		About: About{
 			Endpoints: make([]Endpoint, 0, len(in.Endpoints)), Tags: in.Tags, Meta: in.Meta, Version: in.Version, Node: in.Node, TaggedAddrs: in.TaggedAddrs,
-			Region: in.Locality.Region, Zone: in.Locality.Zone, Weight: in.WeightAt(nil, discovery.StatusPassing), WarnWeight: in.WarnWeight, Priority: in.PriorityOrDefault(),
+			Region: in.Locality.Region, Zone: in.Locality.Zone, Weight: in.WeightAt(nil, registry.StatusPassing),
+			WarnWeight: in.WarnWeight, Priority: in.PriorityOrDefault(),
 		},
 	}
 	if in.WarnWeight == 0 && !in.Zero.WarnWeight { // a record written by hand may lack the default
-		out.WarnWeight = in.WeightAt(nil, discovery.StatusWarning)
+		out.WarnWeight = in.WeightAt(nil, registry.StatusWarning)
 	}
 	if v.Health != nil && s.health {
 		out.Reason = v.Health.Reason
@@ -269,22 +273,26 @@ func (s visibility) toInstance(v *catalog.InstanceView) Instance {
 	return out
 }
 
-func toOverride(o *discovery.Override) *Override {
+func toOverride(o *registry.Override) *Override {
 	return &Override{State: o.Admin, Weight: o.Weight, Decision: Decision{Until: o.UntilUnix, By: o.By, Reason: o.Reason}}
 }
 
 // health converts c to the stored record, or returns nil if c is empty.
-func (c *Condition) health() (*discovery.Health, error) {
+func (c *Condition) health() (*registry.Health, error) {
 	if c.Status == "" && c.Reason == "" {
 		return nil, nil //nolint:nilnil // an instance without a health record is passing
 	}
-	checks := []discovery.Status{discovery.StatusPassing, discovery.StatusWarning, discovery.StatusCritical}
-	i := slices.IndexFunc(checks, func(s discovery.Status) bool { return strings.EqualFold(s.String(), cmp.Or(c.Status, "PASSING")) })
+	checks := []registry.Status{registry.StatusPassing, registry.StatusWarning, registry.StatusCritical}
+	i := slices.IndexFunc(checks, func(s registry.Status) bool {
+		return strings.EqualFold(s.String(), cmp.Or(c.Status, "PASSING"))
+	})
 	if i < 0 {
-		return nil, &discovery.FieldError{Field: "status", Problem: "is not a valid health status", Remedy: "use PASSING, WARNING or CRITICAL"}
+		return nil, &registry.FieldError{
+			Field: "status", Problem: "is not a valid health status", Remedy: "use PASSING, WARNING or CRITICAL",
+		}
 	}
-	if len(c.Reason) > discovery.MaxReason {
-		return nil, &discovery.FieldError{Field: "reason", Problem: "is too long", Remedy: "use at most 120 bytes"}
+	if len(c.Reason) > registry.MaxReason {
+		return nil, &registry.FieldError{Field: "reason", Problem: "is too long", Remedy: "use at most 120 bytes"}
 	}
-	return &discovery.Health{Status: checks[i], Reason: c.Reason}, nil
+	return &registry.Health{Status: checks[i], Reason: c.Reason}, nil
 }

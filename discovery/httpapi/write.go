@@ -9,9 +9,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
 	"github.com/musterhq/muster/sdk"
 )
@@ -26,19 +26,19 @@ const (
 )
 
 // pathInstance returns the instance name in the request's path.
-func pathInstance(q *http.Request) (discovery.Ref, error) {
-	return discovery.ParseRef(q.PathValue("service") + "/" + q.PathValue("id"))
+func pathInstance(q *http.Request) (registry.Ref, error) {
+	return registry.ParseRef(q.PathValue("service") + "/" + q.PathValue("id"))
 }
 
-func notRegistered(ref discovery.Ref) error {
+func notRegistered(ref registry.Ref) error {
 	return httpx.Errorf(http.StatusNotFound, "instance %s is not registered: register it with PUT", ref)
 }
 
-// The registry method returns a Registry with discovery.RegistryConfig.Held set, so that it writes
+// The registry method returns a Registry with registry.Config.Held set, so that it writes
 // marker keys. The second result is the Registry's store, which records the revision of each write.
-func (a *API) registry() (*discovery.Registry, *discovery.Noted) {
-	store := &discovery.Noted{Store: a.cfg.Client}
-	return discovery.NewRegistry(discovery.RegistryConfig{Store: store, Naming: a.cfg.Naming, Held: true}), store
+func (a *API) registry() (*registry.Registry, *registry.Noted) {
+	store := &registry.Noted{Store: a.cfg.Client}
+	return registry.New(registry.Config{Store: store, Naming: a.cfg.Naming, Held: true}), store
 }
 
 func (a *API) register(w http.ResponseWriter, q *http.Request) error {
@@ -54,7 +54,7 @@ func (a *API) register(w http.ResponseWriter, q *http.Request) error {
 	if r.Node == "" && a.cfg.DefaultNode != nil {
 		r.Node = a.cfg.DefaultNode(q.Context())
 	}
-	reg := discovery.Registration{Instance: r.instance(ref)}
+	reg := registry.Registration{Instance: r.instance(ref)}
 	markZeros(&reg.Instance, raw)
 	if reg.Health, err = r.health(); err != nil {
 		return err
@@ -74,8 +74,8 @@ func (a *API) register(w http.ResponseWriter, q *http.Request) error {
 	if err != nil {
 		return err
 	}
-	registry, store := a.registry()
-	if err := registry.Register(q.Context(), lease.ID, reg); err != nil {
+	registrations, store := a.registry()
+	if err := registrations.Register(q.Context(), lease.ID, reg); err != nil {
 		if r.Lease == "" {
 			err = errors.Join(err, a.cfg.Client.Revoke(context.WithoutCancel(q.Context()), lease.ID))
 		}
@@ -93,13 +93,13 @@ func (a *API) register(w http.ResponseWriter, q *http.Request) error {
 //
 // The result is never nil. It is the error of that write if the write fails, and otherwise the
 // error passed in the parameter refused.
-func (a *API) failWithoutLease(ctx context.Context, reg discovery.Registration, refused error) error {
-	if discovery.Effective(&reg.Instance, reg.Health, nil, false).Serving() {
+func (a *API) failWithoutLease(ctx context.Context, reg registry.Registration, refused error) error {
+	if registry.Effective(&reg.Instance, reg.Health, nil, false).Serving() {
 		return refused
 	}
-	registry, _ := a.registry()
-	if rec, err := a.getOwned(ctx, registry, reg.Instance.Ref(), ""); err == nil && rec.Rev != 0 {
-		if err := registry.Register(ctx, rec.Lease, reg); err != nil {
+	registrations, _ := a.registry()
+	if rec, err := a.getOwned(ctx, registrations, reg.Instance.Ref(), ""); err == nil && rec.Rev != 0 {
+		if err := registrations.Register(ctx, rec.Lease, reg); err != nil {
 			return err
 		}
 	}
@@ -160,7 +160,9 @@ func (a *API) revoke(w http.ResponseWriter, q *http.Request) error {
 // getOwned reads an instance and checks its ownership. If the lease argument is not empty, the
 // instance must be attached to that lease. Otherwise the instance must have been registered over
 // HTTP.
-func (a *API) getOwned(ctx context.Context, r *discovery.Registry, ref discovery.Ref, lease string) (discovery.Record, error) {
+func (a *API) getOwned(
+	ctx context.Context, r *registry.Registry, ref registry.Ref, lease string,
+) (registry.Record, error) {
 	rec, ok, err := r.Get(ctx, ref)
 	if err != nil {
 		return rec, err
@@ -168,11 +170,11 @@ func (a *API) getOwned(ctx context.Context, r *discovery.Registry, ref discovery
 	if lease != "" {
 		id, err := parseLeaseID(lease)
 		if err == nil && rec.Lease != id {
-			loss := discovery.Loss{Ref: ref}
+			loss := registry.Loss{Ref: ref}
 			if ok {
 				loss.Now = &rec
 			}
-			err = a.lossError(ctx, id, []discovery.Loss{loss})
+			err = a.lossError(ctx, id, []registry.Loss{loss})
 		}
 		return rec, err
 	}
@@ -203,10 +205,10 @@ func (a *API) setHealth(w http.ResponseWriter, q *http.Request) error {
 		return err
 	}
 	if h == nil {
-		return &discovery.FieldError{Field: "status", Problem: "is missing", Remedy: "use PASSING, WARNING or CRITICAL"}
+		return &registry.FieldError{Field: "status", Problem: "is missing", Remedy: "use PASSING, WARNING or CRITICAL"}
 	}
-	registry, _ := a.registry()
-	rec, err := a.getOwned(q.Context(), registry, ref, c.Lease)
+	reg, _ := a.registry()
+	rec, err := a.getOwned(q.Context(), reg, ref, c.Lease)
 	if err != nil {
 		return err
 	}
@@ -221,8 +223,8 @@ func (a *API) setHealth(w http.ResponseWriter, q *http.Request) error {
 		// ErrRemoved is not a failure here. It means that the instance was deleted because the
 		// store is out of space. The instance then gets no traffic, and the next lease renewal
 		// reports the removal.
-		err := registry.SetHealth(q.Context(), rec.Lease, map[discovery.Ref]discovery.Health{ref: *h})
-		if err != nil && !errors.Is(err, discovery.ErrRemoved) {
+		err := reg.SetHealth(q.Context(), rec.Lease, map[registry.Ref]registry.Health{ref: *h})
+		if err != nil && !errors.Is(err, registry.ErrRemoved) {
 			return err
 		}
 	}
@@ -265,7 +267,7 @@ func (a *API) deregister(w http.ResponseWriter, q *http.Request) error {
 
 // removeKept ends the traffic of an instance that has expired but is kept. It needs no permission for an
 // instance that is not.
-func (a *API) removeKept(ctx context.Context, ref discovery.Ref) error {
+func (a *API) removeKept(ctx context.Context, ref registry.Ref) error {
 	r, err := a.cfg.Client.Get(asMember(ctx), kept.Key(ref))
 	if errors.Is(err, sdk.ErrPermissionDenied) || (err == nil && len(r.KVs) == 0) {
 		return nil

@@ -8,8 +8,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -64,7 +64,7 @@ func permanentf(format string, args ...any) error { return permanentError{fmt.Er
 
 // Validate checks all fields except Client.
 func (cfg Config) Validate() error {
-	switch _, err := discovery.ParseDC(cfg.DC); {
+	switch _, err := registry.ParseDC(cfg.DC); {
 	case err != nil:
 		return err
 	case cfg.MaxCount < 0 || cfg.MaxBytes < 0:
@@ -92,7 +92,8 @@ type layout struct {
 func (cfg Config) layout() layout {
 	if cfg.To == "" {
 		return layout{
-			registry: true, leased: true, from: discovery.Prefix, to: linkstate.Key(cfg.DC, discovery.Prefix), counted: linkstate.Key(cfg.DC, linkstate.Instances),
+			registry: true, leased: true, from: registry.Prefix, to: linkstate.Key(cfg.DC, registry.Prefix),
+			counted:   linkstate.Key(cfg.DC, linkstate.Instances),
 			cursorKey: linkstate.CursorKey(cfg.DC), state: linkstate.StateRoot(cfg.DC) + "registry/",
 		}
 	}
@@ -112,10 +113,10 @@ func (l layout) includes(kv sdk.KV) bool {
 		return l.leased || kv.Lease == 0
 	}
 	if node, ok := strings.CutPrefix(kv.Key, hostrecord.AddressPrefix); ok {
-		return node != "" && discovery.Label(node) == node
+		return node != "" && registry.Label(node) == node
 	}
-	kind, _, err := discovery.ParseKey(kv.Key)
-	return kind != discovery.KindOther && err == nil || l.isMark(kv.Key)
+	kind, _, err := registry.ParseKey(kv.Key)
+	return kind != registry.KindOther && err == nil || l.isMark(kv.Key)
 }
 
 // isAddress reports whether a key of the replica holds the address of a host.
@@ -128,11 +129,11 @@ func (l layout) sourceKey(key string) string { return l.from + strings.TrimPrefi
 
 // parse returns the kind of a replicated key and the instance that it refers to. Keys outside the
 // registry have KindOther.
-func (l layout) parse(key string) (discovery.Kind, discovery.Ref) {
-	kind, ref, _ := discovery.ParseKey(l.sourceKey(key))
+func (l layout) parse(key string) (registry.Kind, registry.Ref) {
+	kind, ref, _ := registry.ParseKey(l.sourceKey(key))
 	return kind, ref
 }
 
-func isOverride(kind discovery.Kind) bool {
-	return kind == discovery.KindOverride || kind == discovery.KindNodeOverride
+func isOverride(kind registry.Kind) bool {
+	return kind == registry.KindOverride || kind == registry.KindNodeOverride
 }

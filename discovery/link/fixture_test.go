@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
@@ -140,10 +140,13 @@ func (c *centre) compact() {
 	c.ok(nil, c.Compact(c.t.Context(), c.rev()))
 }
 
-func web(id any) discovery.Ref { return discovery.Ref{NS: "default", Svc: "web", ID: fmt.Sprint(id)} }
+func web(id any) registry.Ref { return registry.Ref{NS: "default", Svc: "web", ID: fmt.Sprint(id)} }
 
-func (c *centre) register(id any, addr string, changes ...func(*discovery.Instance)) {
-	in := discovery.Instance{NS: "default", Svc: "web", ID: web(id).ID, Node: "h1", Endpoints: []discovery.Endpoint{{Name: "http", Addr: addr, Port: 80}}}
+func (c *centre) register(id any, addr string, changes ...func(*registry.Instance)) {
+	in := registry.Instance{
+		NS: "default", Svc: "web", ID: web(id).ID, Node: "h1",
+		Endpoints: []registry.Endpoint{{Name: "http", Addr: addr, Port: 80}},
+	}
 	for _, change := range changes {
 		change(&in)
 	}
@@ -174,9 +177,9 @@ func (c *centre) cursor() linkstate.Cursor {
 // mirrors checks that the local replica of a registry equals its source.
 func (c *centre) mirrors(from *centre) {
 	c.t.Helper()
-	want := from.under(discovery.Prefix)
+	want := from.under(registry.Prefix)
 	maps.DeleteFunc(want, func(key, _ string) bool { return strings.HasPrefix(key, "dc/") || strings.HasPrefix(key, "note/") })
-	equal(c.t, c.under(linkstate.Key(from.name, discovery.Prefix)), want)
+	equal(c.t, c.under(linkstate.Key(from.name, registry.Prefix)), want)
 }
 
 // equal compares the printed forms of two values.

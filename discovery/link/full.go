@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const noSpaceRemedy = "compact the store's history, delete keys or raise --quota-backend-bytes"
@@ -19,7 +19,7 @@ const noSpaceRemedy = "compact the store's history, delete keys or raise --quota
 func (c *replicator) shed(ctx context.Context, listed batch) error {
 	unusable := batch{}
 	for key := range c.held.entries {
-		if kind, ref := c.parse(key); kind == discovery.KindInstance && !c.serves(listed, ref) {
+		if kind, ref := c.parse(key); kind == registry.KindInstance && !c.serves(listed, ref) {
 			if _, there := listed[key]; there || !c.retained[key] {
 				unusable[key] = change{deleted: true}
 			}
@@ -43,26 +43,26 @@ func (c *replicator) shed(ctx context.Context, listed batch) error {
 
 // serves reports whether the instance exists, is healthy and is not drained. It looks only at the
 // given records, which are indexed by their keys in the local store.
-func (l layout) serves(records batch, ref discovery.Ref) bool {
-	in, err := discovery.DecodeInstance(ref, records[l.localKey(ref.InstanceKey())].value)
-	if err != nil || in.State == discovery.StateStarting || l.drained(records, &in) {
+func (l layout) serves(records batch, ref registry.Ref) bool {
+	in, err := registry.DecodeInstance(ref, records[l.localKey(ref.InstanceKey())].value)
+	if err != nil || in.State == registry.StateStarting || l.drained(records, &in) {
 		return false
 	}
 	record, checked := records[l.localKey(ref.HealthKey())]
-	health, err := discovery.DecodeHealth(ref, record.value)
+	health, err := registry.DecodeHealth(ref, record.value)
 	return !checked || err == nil && health.Status.Serving()
 }
 
 // drained reports whether the instance is taken out of traffic by its own state or by an override
 // in records.
-func (l layout) drained(records batch, in *discovery.Instance) bool {
-	for _, key := range []string{in.Ref().OverrideKey(), discovery.NodeOverrideKey(in.Node)} {
+func (l layout) drained(records batch, in *registry.Instance) bool {
+	for _, key := range []string{in.Ref().OverrideKey(), registry.NodeOverrideKey(in.Node)} {
 		if record, ok := records[l.localKey(key)]; ok {
 			// Ignore the error, because DecodeOverride sets Admin for an undecodable override too.
-			if o, _ := discovery.DecodeOverride(in.Ref(), record.value); o.Admin != "" {
+			if o, _ := registry.DecodeOverride(in.Ref(), record.value); o.Admin != "" {
 				return true
 			}
 		}
 	}
-	return in.State == discovery.StateDraining
+	return in.State == registry.StateDraining
 }

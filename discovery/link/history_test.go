@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -53,7 +53,7 @@ func TestOnlyTheHistoryIDRevealsSomeRestores(t *testing.T) {
 func TestHeldDeletesNeverKeepADrain(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu := newCentre(t, "us"), newCentre(t, "eu")
-		on := func(node string) func(*discovery.Instance) { return func(in *discovery.Instance) { in.Node = node } }
+		on := func(node string) func(*registry.Instance) { return func(in *registry.Instance) { in.Node = node } }
 		eu.register("a", "10.2.0.1")
 		eu.register("b", "10.2.0.1", on("h2"))
 		backup := eu.under("/")
@@ -62,8 +62,10 @@ func TestHeldDeletesNeverKeepADrain(t *testing.T) {
 		eu.register("failing", "10.2.0.1")
 		eu.register("new", "10.2.0.1")
 		eu.fail("failing")
-		eu.put(discovery.ServiceKey("default", "web"), "{}")
-		for _, key := range []string{web("a").OverrideKey(), web("drained").OverrideKey(), discovery.NodeOverrideKey("h2")} {
+		eu.put(registry.ServiceKey("default", "web"), "{}")
+		for _, key := range []string{
+			web("a").OverrideKey(), web("drained").OverrideKey(), registry.NodeOverrideKey("h2"),
+		} {
 			eu.put(key, `{"admin":"drain"}`)
 		}
 		stop := us.link(eu)
@@ -74,7 +76,7 @@ func TestHeldDeletesNeverKeepADrain(t *testing.T) {
 		us.link(eu)
 		l, serving := us.seen()
 		equal(t, []any{serving, l.State(), l.Stale, us.cursor().Count}, "[[a b new] holding true 4]")
-		equal(t, len(us.under(linkstate.Key("eu", discovery.ServiceKey("default", "web")))), 1)
+		equal(t, len(us.under(linkstate.Key("eu", registry.ServiceKey("default", "web")))), 1)
 
 		eu.register("failing", "10.2.0.1")
 		eu.register("new", "10.2.0.1")

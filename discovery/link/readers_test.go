@@ -19,11 +19,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/balance"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/httpapi"
 	"github.com/musterhq/muster/dnsserver/answer"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -133,8 +133,9 @@ func (r *readers) lookup(target string) string {
 }
 
 func (c *centre) failover(below float64, dcs ...string) {
-	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: c.Client})
-	c.ok(nil, registry.PutService(c.t.Context(), discovery.Service{NS: "default", Name: "web", Failover: dcs, FailoverBelow: below}))
+	reg := registry.New(registry.Config{Store: c.Client})
+	c.ok(nil, reg.PutService(c.t.Context(),
+		registry.Service{NS: "default", Name: "web", Failover: dcs, FailoverBelow: below}))
 	pass(time.Second)
 }
 
@@ -215,7 +216,7 @@ func TestDeadDataCentreLosesTraffic(t *testing.T) {
 func TestRemoteInstancesResolveToReachableAddresses(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu, r := pair(t)
-		eu.register("e", "10.1.0.1", func(in *discovery.Instance) {
+		eu.register("e", "10.1.0.1", func(in *registry.Instance) {
 			in.TaggedAddrs, in.Tags = map[string]string{"wan": "192.0.2.7"}, []string{"v2"}
 		})
 		us.link(eu)
@@ -236,7 +237,7 @@ func TestRemoteInstancesResolveToReachableAddresses(t *testing.T) {
 		contains(t, r.get("/v1/sd/prometheus?dc=eu").Body, `["192.0.2.7:80"],"labels":{"__meta_muster_dc":"eu"`)
 		equal(t, []any{r.send("web.svc.eu.dc", 1), r.lookup("web?dc=eu"), eu.readers().a("web.svc")}, "[map[192.0.2.7:80:1] [192.0.2.7:80] <nil> 10.1.0.1]")
 
-		eu.put(discovery.ServiceKey("default", "www"), `{"external_name":"web.svc.muster.internal"}`)
+		eu.put(registry.ServiceKey("default", "www"), `{"external_name":"web.svc.muster.internal"}`)
 		pass(time.Second)
 		equal(t, r.a("www.svc.eu.dc"), "192.0.2.7")
 	})
@@ -247,7 +248,9 @@ func TestRemoteInstancesResolveToReachableAddresses(t *testing.T) {
 func TestGRPCCallsReachANamedDataCentreAndFailOverAndBack(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu, _ := pair(t)
-		eu.register("e", "10.1.0.1", func(in *discovery.Instance) { in.TaggedAddrs = map[string]string{"wan": "192.0.2.7"} })
+		eu.register("e", "10.1.0.1", func(in *registry.Instance) {
+			in.TaggedAddrs = map[string]string{"wan": "192.0.2.7"}
+		})
 		us.link(eu)
 		us.failover(0, "eu")
 		b, err := balance.Open(t.Context(), balance.Config{Client: us.Client})

@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
@@ -192,7 +192,7 @@ func TestFailuresAndDrainsReachAFullStore(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		for id := range 7 {
-			eu.register(id, "10.2.0.1", func(in *discovery.Instance) { in.Node = fmt.Sprint("h", id) })
+			eu.register(id, "10.2.0.1", func(in *registry.Instance) { in.Node = fmt.Sprint("h", id) })
 		}
 		eu.put(web(6).HealthKey(), `{"status":"WARNING"}`)
 		eu.put(web(6).OverrideKey(), `{"weight":5}`)
@@ -202,8 +202,8 @@ func TestFailuresAndDrainsReachAFullStore(t *testing.T) {
 		pass(time.Second)
 		equal(t, us.serving(), "[1 2 3 4 5 6]")
 		eu.put(web(1).OverrideKey(), `{"admin":"drain"}`)
-		eu.put(discovery.NodeOverrideKey("h2"), `{"admin":"drain"}`)
-		eu.register(3, "10.2.0.1", func(in *discovery.Instance) { in.State = discovery.StateDraining })
+		eu.put(registry.NodeOverrideKey("h2"), `{"admin":"drain"}`)
+		eu.register(3, "10.2.0.1", func(in *registry.Instance) { in.State = registry.StateDraining })
 		eu.del(web(4).InstanceKey())
 		pass(linkstate.StaleAfter)
 		equal(t, []any{us.serving(), us.state(), us.cursor().Skipped}, "[[5 6] stale 0]")

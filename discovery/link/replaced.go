@@ -6,7 +6,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -34,10 +34,10 @@ func (l layout) retainable(extra batch) map[string]bool {
 	keep := map[string]bool{}
 	for key, record := range extra {
 		switch kind, ref := l.parse(key); {
-		case !l.registry, kind == discovery.KindService, l.isAddress(key):
+		case !l.registry, kind == registry.KindService, l.isAddress(key):
 			keep[key] = true
-		case kind == discovery.KindInstance:
-			if in, err := discovery.DecodeInstance(ref, record.value); err != nil || l.drained(extra, &in) {
+		case kind == registry.KindInstance:
+			if in, err := registry.DecodeInstance(ref, record.value); err != nil || l.drained(extra, &in) {
 				continue
 			}
 			keep[key] = true

@@ -10,8 +10,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -70,7 +70,7 @@ func (c *replicator) skip(b batch, key string, cause error) error {
 		s = skippedKey{change: b[key], reason: c.skipReason(key, b[key], cause)}
 	}
 	substitute := change{deleted: true}
-	if kind, _ := c.parse(key); !s.deleted && (kind == discovery.KindHealth || isOverride(kind)) {
+	if kind, _ := c.parse(key); !s.deleted && (kind == registry.KindHealth || isOverride(kind)) {
 		substitute = change{value: notCopied}
 	}
 	switch {

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/suspicion"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -43,7 +43,7 @@ func (x instanceLeases) list(marks map[int64]*sdk.KV) {
 
 // isMark reports whether a key of the source marks a suspect lease of a replicated registry.
 func (l layout) isMark(key string) bool {
-	_, ok := discovery.ParseSuspect(key)
+	_, ok := registry.ParseSuspect(key)
 	return ok && l.registry
 }
 
@@ -53,7 +53,7 @@ func (c *replicator) completeListed(listed map[string]sdk.KV) {
 	for _, kv := range listed {
 		leases.note(kv)
 		if c.isMark(kv.Key) {
-			lease, _ := discovery.ParseSuspect(kv.Key)
+			lease, _ := registry.ParseSuspect(kv.Key)
 			marks[lease] = &kv
 		}
 	}
@@ -72,7 +72,7 @@ func (f *follower) completeMarks(ctx context.Context, r revision) error {
 			f.leases.note(ev.KV)
 		}
 		if f.isMark(ev.KV.Key) && ev.Type != sdk.Delete {
-			lease, _ := discovery.ParseSuspect(ev.KV.Key)
+			lease, _ := registry.ParseSuspect(ev.KV.Key)
 			marks[lease] = &r.events[i].KV
 		}
 	}

@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace/suspicion"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -18,9 +18,12 @@ func TestReplicasKnowWhichInstancesAreSuspect(t *testing.T) {
 		register := func(id int) string {
 			l, err := eu.Grant(t.Context(), time.Hour)
 			eu.ok(l, err)
-			in := discovery.Instance{NS: "default", Svc: "web", ID: web(id).ID, Endpoints: []discovery.Endpoint{{Addr: fmt.Sprint("10.2.0.", id), Port: 80}}}
+			in := registry.Instance{
+				NS: "default", Svc: "web", ID: web(id).ID,
+				Endpoints: []registry.Endpoint{{Addr: fmt.Sprint("10.2.0.", id), Port: 80}},
+			}
 			eu.put(web(id).InstanceKey(), string(in.Encode()), sdk.WithLease(l.ID))
-			return fmt.Sprintf("%s%016x", discovery.SuspectMark, l.ID)
+			return fmt.Sprintf("%s%016x", registry.SuspectMark, l.ID)
 		}
 		running := us.readers()
 		expect := func(want string) {

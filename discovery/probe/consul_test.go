@@ -3,11 +3,13 @@ package probe
 import (
 	"testing"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestConsulsRulesForCounting(t *testing.T) {
-	statuses := map[rune]discovery.Status{'P': discovery.StatusPassing, 'W': discovery.StatusWarning, 'C': discovery.StatusCritical}
+	statuses := map[rune]registry.Status{
+		'P': registry.StatusPassing, 'W': registry.StatusWarning, 'C': registry.StatusCritical,
+	}
 	for _, c := range []struct {
 		rise, warnAfter, fall int
 		results, want         string

@@ -3,7 +3,7 @@ package probe
 import (
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A check counts as flapping if it turns critical flapFalls times within flapWindow.
@@ -23,7 +23,7 @@ type damper struct {
 
 // suppress records s, the status that the tracker computed from the latest probe result. It reports
 // whether the check must stay critical because it is flapping, even though s is healthy.
-func (d *damper) suppress(s discovery.Status, now time.Time) bool {
+func (d *damper) suppress(s registry.Status, now time.Time) bool {
 	if s.Serving() {
 		if d.goodSince.IsZero() {
 			d.goodSince = now

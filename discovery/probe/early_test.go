@@ -10,10 +10,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
-var webCheck = Key{Instance: discovery.Ref{NS: "default", Svc: "web", ID: "a"}, Check: "c"}
+var webCheck = Key{Instance: registry.Ref{NS: "default", Svc: "web", ID: "a"}, Check: "c"}
 
 // A remoteApp is a check's target whose listener cannot be watched.
 type remoteApp struct {
@@ -22,7 +22,7 @@ type remoteApp struct {
 	dials   atomic.Int32
 }
 
-func checkRemoteApp(t *testing.T, cfg Config, c discovery.Check, failure error) *remoteApp {
+func checkRemoteApp(t *testing.T, cfg Config, c registry.Check, failure error) *remoteApp {
 	a := new(remoteApp)
 	a.fail(failure)
 	cfg.Random = func() float64 { return 0 } // probes at 0 s, 10 s, and so on
@@ -34,18 +34,18 @@ func checkRemoteApp(t *testing.T, cfg Config, c discovery.Check, failure error) 
 		conn, _ := net.Pipe()
 		return conn, nil
 	}}).Probe
-	c.Kind, c.Target = discovery.CheckTCP, "app:80"
+	c.Kind, c.Target = registry.CheckTCP, "app:80"
 	a.Runner = runCheck(t, cfg, c)
 	return a
 }
 
-func runCheck(t *testing.T, cfg Config, c discovery.Check) *Runner {
+func runCheck(t *testing.T, cfg Config, c registry.Check) *Runner {
 	r, err := Open(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = r.Close() })
-	if err := r.Set(map[Key]discovery.Check{webCheck: c}); err != nil {
+	if err := r.Set(map[Key]registry.Check{webCheck: c}); err != nil {
 		t.Fatal(err)
 	}
 	return r
@@ -54,7 +54,7 @@ func runCheck(t *testing.T, cfg Config, c discovery.Check) *Runner {
 func (a *remoteApp) fail(err error) { a.failure.Store(&err) }
 
 // await returns the time until the check has the given status.
-func await(t *testing.T, r *Runner, want discovery.Status) time.Duration {
+func await(t *testing.T, r *Runner, want registry.Status) time.Duration {
 	t.Helper()
 	for began := time.Now(); time.Since(began) < 90*time.Second; <-time.After(10 * time.Millisecond) {
 		if s, _ := r.State(webCheck); s.Status == want && s.Decided {
@@ -69,16 +69,22 @@ func TestOnlyRefusalsUnderDefaultThresholdsAreConfirmedEarly(t *testing.T) {
 	const s = time.Second
 	for name, c := range map[string]struct {
 		cfg        Config
-		check      discovery.Check
+		check      registry.Check
 		failure    error
 		fall, rise time.Duration // rounded
 	}{
 		"refusal":       {failure: syscall.ECONNREFUSED, fall: 1 * s, rise: 1 * s},
 		"timeout":       {failure: os.ErrDeadlineExceeded, fall: 21 * s, rise: 19 * s},
-		"explicit fall": {check: discovery.Check{Fall: 3}, failure: syscall.ECONNREFUSED, fall: 21 * s, rise: 1 * s},
-		"explicit rise": {check: discovery.Check{Rise: 2}, failure: syscall.ECONNREFUSED, fall: 1 * s, rise: 1 * s},
-		"Consul":        {check: discovery.Check{Consul: true, Rise: 2, Fall: 3}, failure: syscall.ECONNREFUSED, fall: 21 * s, rise: 19 * s},
-		"turned off":    {cfg: Config{NoEarlyDetection: func(Key) bool { return true }}, failure: syscall.ECONNREFUSED, fall: 21 * s, rise: 19 * s},
+		"explicit fall": {check: registry.Check{Fall: 3}, failure: syscall.ECONNREFUSED, fall: 21 * s, rise: 1 * s},
+		"explicit rise": {check: registry.Check{Rise: 2}, failure: syscall.ECONNREFUSED, fall: 1 * s, rise: 1 * s},
+		"Consul": {
+			check:   registry.Check{Consul: true, Rise: 2, Fall: 3},
+			failure: syscall.ECONNREFUSED, fall: 21 * s, rise: 19 * s,
+		},
+		"turned off": {
+			cfg:     Config{NoEarlyDetection: func(Key) bool { return true }},
+			failure: syscall.ECONNREFUSED, fall: 21 * s, rise: 19 * s,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -88,12 +94,12 @@ func TestOnlyRefusalsUnderDefaultThresholdsAreConfirmedEarly(t *testing.T) {
 					t.Errorf("a healthy application got %d connections in a minute, want 6", app.dials.Load())
 				}
 				app.fail(c.failure)
-				if got := await(t, app.Runner, discovery.StatusCritical); got.Round(s) != c.fall {
+				if got := await(t, app.Runner, registry.StatusCritical); got.Round(s) != c.fall {
 					t.Errorf("critical after %v, want %v", got, c.fall)
 				}
 				<-time.After(700 * time.Millisecond)
 				app.fail(nil)
-				if got := await(t, app.Runner, discovery.StatusPassing); (got - c.rise).Abs() > 1500*time.Millisecond {
+				if got := await(t, app.Runner, registry.StatusPassing); (got - c.rise).Abs() > 1500*time.Millisecond {
 					t.Errorf("passing after %v, want %v", got, c.rise)
 				}
 			})
@@ -103,7 +109,7 @@ func TestOnlyRefusalsUnderDefaultThresholdsAreConfirmedEarly(t *testing.T) {
 
 func TestExtraProbesEndWhileAnApplicationStaysDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		app := checkRemoteApp(t, Config{}, discovery.Check{}, syscall.ECONNREFUSED)
+		app := checkRemoteApp(t, Config{}, registry.Check{}, syscall.ECONNREFUSED)
 		<-time.After(time.Minute)
 		app.dials.Store(0)
 		<-time.After(time.Minute)
@@ -115,13 +121,13 @@ func TestExtraProbesEndWhileAnApplicationStaysDown(t *testing.T) {
 
 func TestEarlyRecoveryIsDamped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		app := checkRemoteApp(t, Config{}, discovery.Check{Damp: time.Minute}, nil)
-		took := await(t, app.Runner, discovery.StatusPassing)
+		app := checkRemoteApp(t, Config{}, registry.Check{Damp: time.Minute}, nil)
+		took := await(t, app.Runner, registry.StatusPassing)
 		for range flapFalls {
 			app.fail(syscall.ECONNREFUSED)
 			<-time.After(35 * time.Second) // the scheduled probes confirm the failure
 			app.fail(nil)
-			took = await(t, app.Runner, discovery.StatusPassing)
+			took = await(t, app.Runner, registry.StatusPassing)
 		}
 		if took < time.Minute {
 			t.Errorf("a flapping check recovered after %v", took)
@@ -131,17 +137,17 @@ func TestEarlyRecoveryIsDamped(t *testing.T) {
 
 func TestShortRestartsAreProvisionalWhateverRiseAndDampSay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		app := checkRemoteApp(t, Config{}, discovery.Check{Rise: 3, Damp: time.Minute}, nil)
-		await(t, app.Runner, discovery.StatusPassing)
+		app := checkRemoteApp(t, Config{}, registry.Check{Rise: 3, Damp: time.Minute}, nil)
+		await(t, app.Runner, registry.StatusPassing)
 		for range flapFalls + 1 {
 			<-time.After(15 * time.Second)
 			app.fail(syscall.ECONNREFUSED)
-			await(t, app.Runner, discovery.StatusCritical)
+			await(t, app.Runner, registry.StatusCritical)
 			if s, _ := app.State(webCheck); !s.Provisional {
 				t.Errorf("got %+v, want a provisional failure", s)
 			}
 			app.fail(nil)
-			if took := await(t, app.Runner, discovery.StatusPassing); took > time.Second {
+			if took := await(t, app.Runner, registry.StatusPassing); took > time.Second {
 				t.Errorf("passing after %v", took)
 			}
 		}
@@ -150,7 +156,7 @@ func TestShortRestartsAreProvisionalWhateverRiseAndDampSay(t *testing.T) {
 
 func TestScheduledProbesConfirmAFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		app := checkRemoteApp(t, Config{}, discovery.Check{Rise: 3}, nil)
+		app := checkRemoteApp(t, Config{}, registry.Check{Rise: 3}, nil)
 		<-time.After(5 * time.Second)
 		app.fail(syscall.ECONNREFUSED)
 		<-time.After(24 * time.Second)
@@ -162,7 +168,7 @@ func TestScheduledProbesConfirmAFailure(t *testing.T) {
 			t.Errorf("after three scheduled probes: got %+v", s)
 		}
 		app.fail(nil)
-		if took := await(t, app.Runner, discovery.StatusPassing); took < 20*time.Second {
+		if took := await(t, app.Runner, registry.StatusPassing); took < 20*time.Second {
 			t.Errorf("three successes took only %v", took)
 		}
 	})
@@ -170,8 +176,8 @@ func TestScheduledProbesConfirmAFailure(t *testing.T) {
 
 func TestHealthyInitialStatusOutlastsEarlyRefusals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		app := checkRemoteApp(t, Config{}, discovery.Check{Initial: discovery.StatusPassing}, syscall.ECONNREFUSED)
-		if took := await(t, app.Runner, discovery.StatusCritical); took < 20*time.Second {
+		app := checkRemoteApp(t, Config{}, registry.Check{Initial: registry.StatusPassing}, syscall.ECONNREFUSED)
+		if took := await(t, app.Runner, registry.StatusCritical); took < 20*time.Second {
 			t.Errorf("critical after %v", took)
 		}
 	})

@@ -4,7 +4,7 @@ import (
 	"net"
 	"testing"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestApplicationDoesNotSeeTCPChecks(t *testing.T) {
@@ -15,8 +15,8 @@ func TestApplicationDoesNotSeeTCPChecks(t *testing.T) {
 	}
 	defer l.Close()
 	for range checks {
-		check := discovery.Check{Kind: discovery.CheckTCP, Target: l.Addr().String()}
-		if r := new(Prober).Probe(t.Context(), check); r.Status != discovery.StatusPassing {
+		check := registry.Check{Kind: registry.CheckTCP, Target: l.Addr().String()}
+		if r := new(Prober).Probe(t.Context(), check); r.Status != registry.StatusPassing {
 			t.Fatal(r.Output)
 		}
 	}

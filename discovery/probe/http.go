@@ -13,9 +13,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/base/redact"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const maxRedirects = 10
@@ -90,19 +90,19 @@ func (a *attempt) evaluate(ctx context.Context, resp *http.Response) Result {
 	if to := resp.Header.Get("Location"); to != "" && code[0] == '3' {
 		out += " to " + a.conceal(redact.URL(to), resp.Request.URL) + " (redirects are not followed)"
 	}
-	status, want := discovery.StatusCritical, a.Options.Status
+	status, want := registry.StatusCritical, a.Options.Status
 	switch expected := len(want) == 0 && code[0] == '2' || slices.Contains(want, code) || slices.Contains(want, code[:1]+"xx"); {
 	case expected && a.matches(body):
-		status = discovery.StatusPassing
+		status = registry.StatusPassing
 	case expected:
 		out += fmt.Sprintf(", but the body doesn't match %q", a.concealedPattern(resp.Request.URL))
 	case resp.StatusCode == http.StatusTooManyRequests:
-		status = discovery.StatusWarning
+		status = registry.StatusWarning
 	case len(want) > 0:
 		out += ", expected " + strings.Join(want, " or ")
 	}
 	notReady := resp.StatusCode >= http.StatusBadGateway && resp.StatusCode <= http.StatusGatewayTimeout
-	a.evidence.wrongAnswer.Store(status == discovery.StatusCritical && !notReady)
+	a.evidence.wrongAnswer.Store(status == registry.StatusCritical && !notReady)
 	shown := redact.Text(a.conceal(string(body[:min(len(body), MaxOutput)]), resp.Request.URL))
 	return Result{Status: status, Output: Clip(a.withBody(out, shown), MaxOutput)}
 }

@@ -19,12 +19,12 @@ import (
 	health "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/process/trustedexec"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func passed(output string) Result {
-	return Result{Status: discovery.StatusPassing, Output: Clip(output, MaxOutput)}
+	return Result{Status: registry.StatusPassing, Output: Clip(output, MaxOutput)}
 }
 
 func (a *attempt) tcp(ctx context.Context) Result {
@@ -124,7 +124,7 @@ func (a *attempt) exec(ctx context.Context) Result {
 	}
 	r := failed(err)
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 1 {
-		r.Status = discovery.StatusWarning
+		r.Status = registry.StatusWarning
 	}
 	return r
 }

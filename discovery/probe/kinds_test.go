@@ -19,18 +19,18 @@ import (
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
-type options = discovery.CheckOptions
+type options = registry.CheckOptions
 
 // expectProbe runs one probe. want is the status, optionally followed by a space and part of the
 // output.
-func expectProbe(t *testing.T, kind discovery.CheckKind, target string, o options, want string) {
+func expectProbe(t *testing.T, kind registry.CheckKind, target string, o options, want string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	r := new(Prober).Probe(ctx, discovery.Check{Kind: kind, Target: target, Options: &o})
+	r := new(Prober).Probe(ctx, registry.Check{Kind: kind, Target: target, Options: &o})
 	if status, output, _ := strings.Cut(want, " "); r.Status.String() != status || !strings.Contains(r.Output, output) {
 		t.Errorf("%s %s %+v: got %+v, want %s", kind, target, o, r, want)
 	}
@@ -49,7 +49,7 @@ func TestHTTPCheckOptions(t *testing.T) {
 	web, secure := httptest.NewServer(http.HandlerFunc(echoRequest)), httptest.NewTLSServer(http.HandlerFunc(echoRequest))
 	defer web.Close()
 	defer secure.Close()
-	const kind = discovery.CheckHTTP
+	const kind = registry.CheckHTTP
 	expectProbe(t, kind, web.URL, options{Method: "POST", Headers: map[string]string{"host": "shop", "X-Key": "k"}, Send: "hi", Body: "^POST shop k hi"}, "PASSING")
 	expectProbe(t, kind, web.URL, options{Body: "^POST"}, "CRITICAL doesn't match")
 	expectProbe(t, kind, web.URL, options{Status: []string{"204"}}, "CRITICAL expected 204")
@@ -58,11 +58,14 @@ func TestHTTPCheckOptions(t *testing.T) {
 
 	ca := filepath.Join(t.TempDir(), "ca.pem")
 	os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: secure.Certificate().Raw}), 0o600)
-	for kind, target := range map[discovery.CheckKind]string{kind: secure.URL, discovery.CheckTCP: secure.Listener.Addr().String()} {
-		expectProbe(t, kind, target, options{TLS: &discovery.CheckTLS{}}, "CRITICAL certificate")
-		expectProbe(t, kind, target, options{TLS: &discovery.CheckTLS{CA: ca}}, "PASSING")
-		expectProbe(t, kind, target, options{TLS: &discovery.CheckTLS{CA: ca, ServerName: "other"}}, "CRITICAL not other")
-		expectProbe(t, kind, target, options{TLS: &discovery.CheckTLS{SkipVerify: true}}, "PASSING")
+	for kind, target := range map[registry.CheckKind]string{
+		kind: secure.URL, registry.CheckTCP: secure.Listener.Addr().String(),
+	} {
+		expectProbe(t, kind, target, options{TLS: &registry.CheckTLS{}}, "CRITICAL certificate")
+		expectProbe(t, kind, target, options{TLS: &registry.CheckTLS{CA: ca}}, "PASSING")
+		expectProbe(t, kind, target, options{TLS: &registry.CheckTLS{CA: ca, ServerName: "other"}},
+			"CRITICAL not other")
+		expectProbe(t, kind, target, options{TLS: &registry.CheckTLS{SkipVerify: true}}, "PASSING")
 	}
 }
 
@@ -71,7 +74,7 @@ func TestAConfinedCheckStaysAtItsAddress(t *testing.T) {
 	defer web.Close()
 	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the other server was reached") }))
 	defer other.Close()
-	c := discovery.Check{Kind: discovery.CheckHTTP, Confined: true, Options: &options{Redirects: true}}
+	c := registry.Check{Kind: registry.CheckHTTP, Confined: true, Options: &options{Redirects: true}}
 	for to, passes := range map[string]bool{"/": true, other.URL: false} {
 		c.Target = web.URL + "?to=" + to
 		if r := new(Prober).Probe(t.Context(), c); r.Status.Serving() != passes || strings.Contains(r.Output, "GET") {
@@ -88,16 +91,18 @@ func TestAConfinedCheckStaysAtItsAddress(t *testing.T) {
 
 func TestHangingConfinedChecksDoNotStarveOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, _ := Open(t.Context(), Config{Parallel: 1, Probe: func(ctx context.Context, c discovery.Check) Result {
+		r, _ := Open(t.Context(), Config{Parallel: 1, Probe: func(ctx context.Context, c registry.Check) Result {
 			if c.Confined {
 				<-ctx.Done()
 			}
 			return passed("")
 		}})
 		defer r.Close()
-		r.Set(map[Key]discovery.Check{
-			{Check: "hangs"}: {Kind: discovery.CheckTCP, Target: "a:1", Interval: time.Hour, Timeout: time.Hour, Confined: true},
-			{Check: "other"}: {Kind: discovery.CheckTCP, Target: "b:1", Interval: time.Second},
+		r.Set(map[Key]registry.Check{
+			{Check: "hangs"}: {
+				Kind: registry.CheckTCP, Target: "a:1", Interval: time.Hour, Timeout: time.Hour, Confined: true,
+			},
+			{Check: "other"}: {Kind: registry.CheckTCP, Target: "b:1", Interval: time.Second},
 		})
 		time.Sleep(time.Minute)
 		if s, _ := r.State(Key{Check: "other"}); time.Since(s.At) > time.Second {
@@ -122,11 +127,11 @@ func TestUDPCheckDetectsRepliesAndClosedPorts(t *testing.T) {
 		}
 	}()
 	addr := conn.LocalAddr().String()
-	expectProbe(t, discovery.CheckUDP, addr, options{Send: "ping", Body: "ping"}, "PASSING answered")
-	expectProbe(t, discovery.CheckUDP, addr, options{Send: "ping", Body: "pong"}, "CRITICAL doesn't match")
-	expectProbe(t, discovery.CheckUDP, addr, options{}, "PASSING didn't refuse")
+	expectProbe(t, registry.CheckUDP, addr, options{Send: "ping", Body: "ping"}, "PASSING answered")
+	expectProbe(t, registry.CheckUDP, addr, options{Send: "ping", Body: "pong"}, "CRITICAL doesn't match")
+	expectProbe(t, registry.CheckUDP, addr, options{}, "PASSING didn't refuse")
 	conn.Close()
-	expectProbe(t, discovery.CheckUDP, addr, options{}, "CRITICAL refused")
+	expectProbe(t, registry.CheckUDP, addr, options{}, "CRITICAL refused")
 }
 
 func TestGRPCCheckCallsHealthService(t *testing.T) {
@@ -140,20 +145,23 @@ func TestGRPCCheckCallsHealthService(t *testing.T) {
 	go server.Serve(l)
 	defer server.Stop()
 	for service, want := range map[string]string{"": "PASSING", "/shop.Cart": "CRITICAL NOT_SERVING", "/other": "CRITICAL unknown service"} {
-		expectProbe(t, discovery.CheckGRPC, l.Addr().String()+service, options{}, want)
+		expectProbe(t, registry.CheckGRPC, l.Addr().String()+service, options{}, want)
 	}
 }
 
 func TestGRPCDialErrorFitsInReason(t *testing.T) {
-	got := new(Prober).Probe(t.Context(), discovery.Check{Kind: discovery.CheckGRPC, Target: "127.0.0.1:7000", Timeout: time.Minute, Remote: true})
-	if !strings.Contains(Clip(got.Output, discovery.MaxReason), "loopback") {
+	got := new(Prober).Probe(t.Context(),
+		registry.Check{Kind: registry.CheckGRPC, Target: "127.0.0.1:7000", Timeout: time.Minute, Remote: true})
+	if !strings.Contains(Clip(got.Output, registry.MaxReason), "loopback") {
 		t.Errorf("got %q", got.Output)
 	}
 }
 
 func TestExecCheckUsesExitCode(t *testing.T) {
 	for code, want := range []string{"PASSING disk", "WARNING exit status 1: disk", "CRITICAL exit status 2: disk"} {
-		expectProbe(t, discovery.CheckExec, "", options{Command: []string{"sh", "-c", fmt.Sprint("echo disk; exit ", code)}}, want)
+		expectProbe(t, registry.CheckExec, "",
+			options{Command: []string{"sh", "-c", fmt.Sprint("echo disk; exit ", code)}}, want)
 	}
-	expectProbe(t, discovery.CheckExec, "", options{Command: []string{filepath.Join(t.TempDir(), "gone")}}, "CRITICAL no such file")
+	expectProbe(t, registry.CheckExec, "",
+		options{Command: []string{filepath.Join(t.TempDir(), "gone")}}, "CRITICAL no such file")
 }

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
@@ -94,7 +94,7 @@ func TestCrashAndRestartAreNoticedBetweenProbes(t *testing.T) {
 		_ = s.Serve(l)
 	}
 	type app struct {
-		check    discovery.Check
+		check    registry.Check
 		serve    func(net.Listener)
 		addr     string
 		listener net.Listener
@@ -102,11 +102,14 @@ func TestCrashAndRestartAreNoticedBetweenProbes(t *testing.T) {
 		probes   atomic.Int32
 	}
 	apps := []*app{
-		{check: discovery.Check{Kind: discovery.CheckHTTP, Target: "http://localhost:"}, serve: serveHTTP},
-		{check: discovery.Check{Kind: discovery.CheckTCP, Target: "127.0.0.1:", Fall: 1}, serve: serveHTTP},
-		{check: discovery.Check{Kind: discovery.CheckTCP, Target: "127.0.0.1:", Consul: true, Rise: 1, Fall: 1}, serve: serveHTTP},
-		{check: discovery.Check{Kind: discovery.CheckGRPC, Target: "127.0.0.1:"}, serve: serveGRPC},
-		{check: discovery.Check{Kind: discovery.CheckTCP, Target: "127.0.0.1:"}, serve: serveHTTP},
+		{check: registry.Check{Kind: registry.CheckHTTP, Target: "http://localhost:"}, serve: serveHTTP},
+		{check: registry.Check{Kind: registry.CheckTCP, Target: "127.0.0.1:", Fall: 1}, serve: serveHTTP},
+		{
+			check: registry.Check{Kind: registry.CheckTCP, Target: "127.0.0.1:", Consul: true, Rise: 1, Fall: 1},
+			serve: serveHTTP,
+		},
+		{check: registry.Check{Kind: registry.CheckGRPC, Target: "127.0.0.1:"}, serve: serveGRPC},
+		{check: registry.Check{Kind: registry.CheckTCP, Target: "127.0.0.1:"}, serve: serveHTTP},
 	}
 	start := func(a *app) {
 		a.listener = listenOn(t, "tcp4", a.addr)
@@ -116,25 +119,27 @@ func TestCrashAndRestartAreNoticedBetweenProbes(t *testing.T) {
 		port := reservePort(t)
 		a.addr, a.check.Target, a.check.Interval = "127.0.0.1:"+port, a.check.Target+port, time.Hour
 		start(a)
-		a.runner = runCheck(t, Config{Random: func() float64 { return 0 }, Probe: func(ctx context.Context, c discovery.Check) Result {
+		a.runner = runCheck(t, Config{Random: func() float64 { return 0 }, Probe: func(
+			ctx context.Context, c registry.Check,
+		) Result {
 			a.probes.Add(1)
 			return new(Prober).Probe(ctx, c)
 		}}, a.check)
-		await(t, a.runner, discovery.StatusPassing)
+		await(t, a.runner, registry.StatusPassing)
 	}
 	crashing, healthy := apps[:4], apps[4]
 	for _, a := range crashing {
 		_ = a.listener.Close()
 	}
 	for _, a := range crashing {
-		await(t, a.runner, discovery.StatusCritical)
+		await(t, a.runner, registry.StatusCritical)
 		if s, _ := a.runner.State(webCheck); !s.Provisional {
 			t.Errorf("%+v: got %+v, want a provisional failure", a.check, s)
 		}
 		start(a)
 	}
 	for _, a := range crashing {
-		await(t, a.runner, discovery.StatusPassing)
+		await(t, a.runner, registry.StatusPassing)
 	}
 	if n := healthy.probes.Load(); n != 1 {
 		t.Errorf("the healthy application got %d probes, want 1", n)

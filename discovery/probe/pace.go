@@ -3,7 +3,7 @@ package probe
 import (
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // confirmGap is the time between probes that confirm a refused connection or a recovery from one.
@@ -32,13 +32,13 @@ type pacer struct {
 }
 
 // newPacer returns the pacer of a check that has not been normalized yet.
-func newPacer(c discovery.Check) pacer {
+func newPacer(c registry.Check) pacer {
 	p := pacer{suspectsTimeouts: c.Fall == 0 && !c.Consul}
 	switch c.Kind { //nolint:exhaustive // the other kinds do not call the application
-	case discovery.CheckHTTP, discovery.CheckTCP, discovery.CheckGRPC:
+	case registry.CheckHTTP, registry.CheckTCP, registry.CheckGRPC:
 		p.enabled, p.quickFall, p.quickRise = true, c.Fall <= 1, c.Rise <= 1
 		return p
-	case discovery.CheckUDP, discovery.CheckExec:
+	case registry.CheckUDP, registry.CheckExec:
 		return p
 	}
 	return pacer{}

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/limit/fairshare"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // poll probes at the check's interval, and in between when the check's pacer asks for it.
@@ -31,7 +31,7 @@ func (r *Runner) poll(ctx context.Context, run *activeCheck) {
 			return
 		case <-timer.C:
 		case <-run.recheck:
-			if decisive = c.Kind == discovery.CheckContainer; !decisive && run.serving() {
+			if decisive = c.Kind == registry.CheckContainer; !decisive && run.serving() {
 				continue
 			}
 			run.backoff = confirmGap

@@ -10,10 +10,10 @@ import (
 	"regexp"
 	"syscall"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/clip"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/base/socket"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -22,7 +22,7 @@ const MaxOutput = 4 << 10
 
 // Result is the outcome of one probe.
 type Result struct {
-	Status discovery.Status
+	Status registry.Status
 	// Output is the response or error text, in UTF-8 and at most MaxOutput bytes long.
 	Output string
 	// Undecided means that the probe has no result yet. The check keeps its status and updates only
@@ -33,7 +33,7 @@ type Result struct {
 }
 
 func failed(err error) Result {
-	return Result{Status: discovery.StatusCritical, Output: Clip(err.Error(), MaxOutput)}
+	return Result{Status: registry.StatusCritical, Output: Clip(err.Error(), MaxOutput)}
 }
 
 // Clip truncates s to at most n bytes and removes invalid UTF-8.
@@ -50,7 +50,7 @@ const maxResponse = 64 << 10
 
 // attempt is one probe of a check. Its Options are never nil.
 type attempt struct {
-	discovery.Check
+	registry.Check
 	dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	tls  *tls.Config // nil without TLS settings
 
@@ -58,10 +58,10 @@ type attempt struct {
 }
 
 // Probe makes one attempt of an http, tcp, udp, grpc or exec check, within ctx.
-func (p *Prober) Probe(ctx context.Context, c discovery.Check) Result {
+func (p *Prober) Probe(ctx context.Context, c registry.Check) Result {
 	a := attempt{Check: c, dial: p.Dial, evidence: evidenceOf(ctx)}
 	if a.Options == nil {
-		a.Options = new(discovery.CheckOptions)
+		a.Options = new(registry.CheckOptions)
 	}
 	if a.dial == nil {
 		a.dial = (&net.Dialer{Control: a.prepareSocket}).DialContext
@@ -74,17 +74,17 @@ func (p *Prober) Probe(ctx context.Context, c discovery.Check) Result {
 		a.tls.ServerName, a.tls.InsecureSkipVerify = t.ServerName, t.SkipVerify
 	}
 	switch c.Kind {
-	case discovery.CheckHTTP:
+	case registry.CheckHTTP:
 		return a.http(ctx)
-	case discovery.CheckTCP:
+	case registry.CheckTCP:
 		return a.tcp(ctx)
-	case discovery.CheckUDP:
+	case registry.CheckUDP:
 		return a.udp(ctx)
-	case discovery.CheckGRPC:
+	case registry.CheckGRPC:
 		res := a.grpc(ctx)
 		res.Output = Clip(redact.Text(res.Output), MaxOutput)
 		return res
-	case discovery.CheckExec:
+	case registry.CheckExec:
 		return a.exec(ctx)
 	default:
 		return failed(fmt.Errorf("%s checks are not probed", c.Kind))
@@ -96,7 +96,7 @@ func (a *attempt) prepareSocket(network, addr string, c syscall.RawConn) error {
 	if err := a.checkAddr(network, addr, c); err != nil {
 		return err
 	}
-	if a.Kind == discovery.CheckTCP && a.Options.TLS == nil {
+	if a.Kind == registry.CheckTCP && a.Options.TLS == nil {
 		return socket.HalfOpen(c)
 	}
 	return nil

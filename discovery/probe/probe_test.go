@@ -16,15 +16,18 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func parse(s string) []discovery.Status {
-	var out []discovery.Status
+func parse(s string) []registry.Status {
+	var out []registry.Status
 	for _, c := range strings.Fields(s) {
-		out = append(out, map[string]discovery.Status{"P": discovery.StatusPassing, "W": discovery.StatusWarning, "C": discovery.StatusCritical, "U": discovery.StatusUnknown}[c])
+		out = append(out, map[string]registry.Status{
+			"P": registry.StatusPassing, "W": registry.StatusWarning,
+			"C": registry.StatusCritical, "U": registry.StatusUnknown,
+		}[c])
 	}
 	return out
 }
@@ -66,22 +69,24 @@ func TestHTTPAnswersBecomeStatuses(t *testing.T) {
 	}))
 	defer srv.Close()
 	var p Prober
-	for code, want := range map[int]discovery.Status{
-		200: discovery.StatusPassing, 203: discovery.StatusPassing, 429: discovery.StatusWarning,
-		302: discovery.StatusCritical, 404: discovery.StatusCritical, 503: discovery.StatusCritical,
+	for code, want := range map[int]registry.Status{
+		200: registry.StatusPassing, 203: registry.StatusPassing, 429: registry.StatusWarning,
+		302: registry.StatusCritical, 404: registry.StatusCritical, 503: registry.StatusCritical,
 	} {
-		r := p.Probe(t.Context(), discovery.Check{Kind: discovery.CheckHTTP, Target: fmt.Sprintf("%s/%d", srv.URL, code)})
+		r := p.Probe(t.Context(), registry.Check{Kind: registry.CheckHTTP, Target: fmt.Sprintf("%s/%d", srv.URL, code)})
 		if r.Status != want || len(r.Output) > MaxOutput || !strings.Contains(r.Output, fmt.Sprint(code)) {
 			t.Errorf("%d: %v, %d bytes: %.80s", code, r.Status, len(r.Output), r.Output)
 		}
 	}
-	r := p.Probe(t.Context(), discovery.Check{Kind: discovery.CheckTCP, Target: srv.Listener.Addr().String()})
-	if r.Status != discovery.StatusPassing {
+	r := p.Probe(t.Context(), registry.Check{Kind: registry.CheckTCP, Target: srv.Listener.Addr().String()})
+	if r.Status != registry.StatusPassing {
 		t.Errorf("tcp: %+v", r)
 	}
 	srv.Close()
-	for _, c := range []discovery.Check{{Kind: discovery.CheckHTTP, Target: srv.URL}, {Kind: discovery.CheckTCP, Target: srv.Listener.Addr().String()}} {
-		if r := p.Probe(t.Context(), c); r.Status != discovery.StatusCritical || !strings.Contains(r.Output, "refused") {
+	for _, c := range []registry.Check{
+		{Kind: registry.CheckHTTP, Target: srv.URL}, {Kind: registry.CheckTCP, Target: srv.Listener.Addr().String()},
+	} {
+		if r := p.Probe(t.Context(), c); r.Status != registry.StatusCritical || !strings.Contains(r.Output, "refused") {
 			t.Errorf("closed port: %+v", r)
 		}
 	}
@@ -104,8 +109,9 @@ func TestASilentServiceTimesOut(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
 		start := time.Now()
-		r := p.Probe(ctx, discovery.Check{Kind: discovery.CheckHTTP, Target: "http://service/"})
-		if r.Status != discovery.StatusCritical || r.Output != "no response within the timeout" || time.Since(start) != 3*time.Second {
+		r := p.Probe(ctx, registry.Check{Kind: registry.CheckHTTP, Target: "http://service/"})
+		if r.Status != registry.StatusCritical ||
+			r.Output != "no response within the timeout" || time.Since(start) != 3*time.Second {
 			t.Fatalf("%+v after %v", r, time.Since(start))
 		}
 	})
@@ -114,12 +120,12 @@ func TestASilentServiceTimesOut(t *testing.T) {
 // A script is a fake probe that returns the results that the test sets. It also records changes.
 type script struct {
 	mu      sync.Mutex
-	status  discovery.Status
+	status  registry.Status
 	times   []time.Time
-	changes []discovery.Status
+	changes []registry.Status
 }
 
-func (s *script) probe(context.Context, discovery.Check) Result {
+func (s *script) probe(context.Context, registry.Check) Result {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.times = append(s.times, time.Now())
@@ -132,7 +138,7 @@ func (s *script) changed(_ Key, st State) {
 	s.changes = append(s.changes, st.Status)
 }
 
-func (s *script) set(st discovery.Status) {
+func (s *script) set(st registry.Status) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.status = st
@@ -152,11 +158,11 @@ func open(t *testing.T, cfg Config) *Runner {
 	return r
 }
 
-var web = Key{Instance: discovery.Ref{NS: "default", Svc: "web", ID: "a"}, Check: "tcp"}
+var web = Key{Instance: registry.Ref{NS: "default", Svc: "web", ID: "a"}, Check: "tcp"}
 
 func TestTheRunnerKeepsTheIntervalAfterARandomStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{status: discovery.StatusPassing}
+		s := &script{status: registry.StatusPassing}
 		numbers := []float64{0.5, 0.25}
 		r := open(t, Config{Probe: s.probe, OnChange: s.changed, Random: func() float64 {
 			n := numbers[0]
@@ -164,10 +170,12 @@ func TestTheRunnerKeepsTheIntervalAfterARandomStart(t *testing.T) {
 			return n
 		}})
 		start := time.Now()
-		if err := r.Set(map[Key]discovery.Check{web: {Kind: discovery.CheckTCP, Target: "h:1", Interval: 8 * time.Second}}); err != nil {
+		if err := r.Set(map[Key]registry.Check{
+			web: {Kind: registry.CheckTCP, Target: "h:1", Interval: 8 * time.Second},
+		}); err != nil {
 			t.Fatal(err)
 		}
-		if st, ok := r.State(web); !ok || st.Status != discovery.StatusCritical || st.Served {
+		if st, ok := r.State(web); !ok || st.Status != registry.StatusCritical || st.Served {
 			t.Fatalf("at first: %+v", st)
 		}
 		time.Sleep(20 * time.Second)
@@ -179,14 +187,14 @@ func TestTheRunnerKeepsTheIntervalAfterARandomStart(t *testing.T) {
 		if fmt.Sprint(got) != "[500ms 3.2s 11.2s 19.2s]" {
 			t.Fatalf("probes at %v", got)
 		}
-		s.set(discovery.StatusCritical)
+		s.set(registry.StatusCritical)
 		time.Sleep(20 * time.Second) // probes run at 27.2 s and 35.2 s
-		if st, _ := r.State(web); st.Status != discovery.StatusPassing || st.Last != discovery.StatusCritical {
+		if st, _ := r.State(web); st.Status != registry.StatusPassing || st.Last != registry.StatusCritical {
 			t.Fatalf("after two failures: %+v", st)
 		}
 		time.Sleep(4 * time.Second) // this sleep includes the probe at 43.2 s
 		synctest.Wait()
-		if st, _ := r.State(web); st.Status != discovery.StatusCritical || st.Output != "CRITICAL" {
+		if st, _ := r.State(web); st.Status != registry.StatusCritical || st.Output != "CRITICAL" {
 			t.Fatalf("after three failures: %+v", st)
 		}
 		if fmt.Sprint(s.changes) != "[PASSING CRITICAL]" {
@@ -200,36 +208,36 @@ func TestTTLReportIsValidForTTL(t *testing.T) {
 		s := &script{}
 		r := open(t, Config{OnChange: s.changed})
 		k := Key{Instance: web.Instance, Check: "self"}
-		if err := r.Set(map[Key]discovery.Check{k: {Kind: discovery.CheckTTL, TTL: 10 * time.Second}}); err != nil {
+		if err := r.Set(map[Key]registry.Check{k: {Kind: registry.CheckTTL, TTL: 10 * time.Second}}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
 		for range 5 {
-			if err := r.Report(k, discovery.StatusPassing, strings.Repeat("x", 2*MaxOutput)); err != nil {
+			if err := r.Report(k, registry.StatusPassing, strings.Repeat("x", 2*MaxOutput)); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(9 * time.Second)
 		}
 		synctest.Wait()
-		if st, _ := r.State(k); st.Status != discovery.StatusPassing || len(st.Output) != MaxOutput {
+		if st, _ := r.State(k); st.Status != registry.StatusPassing || len(st.Output) != MaxOutput {
 			t.Fatalf("%v, %d bytes", st.Status, len(st.Output))
 		}
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
-		if st, _ := r.State(k); st.Status != discovery.StatusCritical || st.Output != "no status reported for 10s" {
+		if st, _ := r.State(k); st.Status != registry.StatusCritical || st.Output != "no status reported for 10s" {
 			t.Fatalf("%+v", st)
 		}
-		if err := r.Report(k, discovery.StatusWarning, ""); err != nil {
+		if err := r.Report(k, registry.StatusWarning, ""); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
 		if fmt.Sprint(s.changes) != "[CRITICAL PASSING CRITICAL WARNING]" {
 			t.Fatalf("changes %v", s.changes)
 		}
-		if err := r.Report(Key{}, discovery.StatusPassing, ""); !errors.Is(err, ErrNoCheck) {
+		if err := r.Report(Key{}, registry.StatusPassing, ""); !errors.Is(err, ErrNoCheck) {
 			t.Fatalf("got %v", err)
 		}
-		if err := r.Report(k, discovery.StatusDraining, ""); !errors.Is(err, discovery.ErrInvalid) {
+		if err := r.Report(k, registry.StatusDraining, ""); !errors.Is(err, registry.ErrInvalid) {
 			t.Fatalf("got %v", err)
 		}
 	})
@@ -238,7 +246,7 @@ func TestTTLReportIsValidForTTL(t *testing.T) {
 func TestParallelLimitAndWaitExcludedFromTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var now, most, timeouts atomic.Int32
-		r := open(t, Config{Parallel: 3, Probe: func(ctx context.Context, _ discovery.Check) Result {
+		r := open(t, Config{Parallel: 3, Probe: func(ctx context.Context, _ registry.Check) Result {
 			if n := now.Add(1); n > most.Load() {
 				most.Store(n)
 			}
@@ -248,11 +256,13 @@ func TestParallelLimitAndWaitExcludedFromTimeout(t *testing.T) {
 			case <-ctx.Done():
 				timeouts.Add(1)
 			}
-			return Result{Status: discovery.StatusPassing}
+			return Result{Status: registry.StatusPassing}
 		}})
-		checks := map[Key]discovery.Check{}
+		checks := map[Key]registry.Check{}
 		for i := range 30 {
-			checks[Key{Instance: web.Instance, Check: fmt.Sprint("c", i)}] = discovery.Check{Kind: discovery.CheckTCP, Target: "h:1", Interval: 10 * time.Second, Timeout: time.Second}
+			checks[Key{Instance: web.Instance, Check: fmt.Sprint("c", i)}] = registry.Check{
+				Kind: registry.CheckTCP, Target: "h:1", Interval: 10 * time.Second, Timeout: time.Second,
+			}
 		}
 		if err := r.Set(checks); err != nil {
 			t.Fatal(err)
@@ -262,7 +272,7 @@ func TestParallelLimitAndWaitExcludedFromTimeout(t *testing.T) {
 			t.Fatalf("%d at once, %d time-outs", most.Load(), timeouts.Load())
 		}
 		for k, st := range r.States() {
-			if st.Status != discovery.StatusPassing {
+			if st.Status != registry.StatusPassing {
 				t.Fatalf("%s: %+v", k, st)
 			}
 		}
@@ -271,20 +281,22 @@ func TestParallelLimitAndWaitExcludedFromTimeout(t *testing.T) {
 
 func TestSetKeepsStateOfUnchangedChecks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{status: discovery.StatusPassing}
+		s := &script{status: registry.StatusPassing}
 		r := open(t, Config{Probe: s.probe})
-		same := discovery.Check{Kind: discovery.CheckTCP, Target: "h:1", Interval: time.Second}
+		same := registry.Check{Kind: registry.CheckTCP, Target: "h:1", Interval: time.Second}
 		other := Key{Instance: web.Instance, Check: "other"}
-		if err := r.Set(map[Key]discovery.Check{web: same, other: same}); err != nil {
+		if err := r.Set(map[Key]registry.Check{web: same, other: same}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(3 * time.Second)
 		changed := same
 		changed.Target = "h:2"
-		if err := r.Set(map[Key]discovery.Check{web: same, other: {Kind: discovery.CheckTCP, Target: "nonsense"}}); !errors.Is(err, discovery.ErrInvalid) {
+		if err := r.Set(map[Key]registry.Check{
+			web: same, other: {Kind: registry.CheckTCP, Target: "nonsense"},
+		}); !errors.Is(err, registry.ErrInvalid) {
 			t.Fatalf("got %v", err)
 		}
-		if err := r.Set(map[Key]discovery.Check{web: same, other: changed}); err != nil {
+		if err := r.Set(map[Key]registry.Check{web: same, other: changed}); err != nil {
 			t.Fatal(err)
 		}
 		if st, _ := r.State(web); !st.Served {
@@ -293,10 +305,10 @@ func TestSetKeepsStateOfUnchangedChecks(t *testing.T) {
 		if st, _ := r.State(other); st.Served {
 			t.Fatal("a changed check kept its state")
 		}
-		if err := r.Set(map[Key]discovery.Check{web: changed}); err != nil {
+		if err := r.Set(map[Key]registry.Check{web: changed}); err != nil {
 			t.Fatal(err)
 		}
-		s.set(discovery.StatusCritical)
+		s.set(registry.StatusCritical)
 		time.Sleep(1500 * time.Millisecond)
 		if st, _ := r.State(web); st.Decided {
 			t.Fatalf("decided too early: %+v", st)

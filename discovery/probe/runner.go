@@ -11,9 +11,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/limit/fairshare"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/checkreason"
 )
 
@@ -32,7 +32,7 @@ var (
 
 // Key names a check of an instance.
 type Key struct {
-	Instance discovery.Ref
+	Instance registry.Ref
 	Check    string
 }
 
@@ -40,7 +40,7 @@ func (k Key) String() string { return k.Instance.String() + "/" + k.Check }
 
 // State is the current state of a check.
 type State struct {
-	Status discovery.Status
+	Status registry.Status
 	// Served is set once the check has had a passing or warning result.
 	Served bool
 	// Decided is set once there are enough results to determine Status. That takes one good result,
@@ -63,7 +63,7 @@ type State struct {
 	// Output is the output of the last result.
 	Output string
 	// Last is the last raw result, or StatusUnknown if there is none yet. At is its time.
-	Last discovery.Status
+	Last registry.Status
 	At   time.Time
 	// Since is the time of the last change of Status. The confirmation of a provisional failure
 	// counts as a change if the check has served.
@@ -95,7 +95,7 @@ type Config struct {
 	// OnHistory is called when State.History changes, under the same restrictions as OnChange.
 	OnHistory func(Key)
 	// Probe, if set, replaces Prober.Probe.
-	Probe func(context.Context, discovery.Check) Result
+	Probe func(context.Context, registry.Check) Result
 	// Random returns numbers in [0,1) for jitter. The default is math/rand. It must be safe for
 	// concurrent use.
 	Random func() float64
@@ -130,7 +130,7 @@ type Runner struct {
 // An activeCheck holds one running check and controls its goroutine.
 type activeCheck struct {
 	key     Key
-	check   discovery.Check
+	check   registry.Check
 	cancel  context.CancelFunc
 	done    chan struct{}
 	reports chan Result
@@ -203,8 +203,8 @@ func (r *Runner) Close() error {
 // nothing if any check is invalid.
 //
 //nolint:contextcheck,nolintlint // checks end with the Runner, not with the call
-func (r *Runner) Set(checks map[Key]discovery.Check) error {
-	want := make(map[Key]discovery.Check, len(checks))
+func (r *Runner) Set(checks map[Key]registry.Check) error {
+	want := make(map[Key]registry.Check, len(checks))
 	pacers := make(map[Key]pacer, len(checks))
 	for k, c := range checks {
 		if r.cfg.NoEarlyDetection == nil || !r.cfg.NoEarlyDetection(k) {
@@ -264,10 +264,10 @@ func (r *Runner) resume(k Key) State {
 
 // stateFor returns the state to carry over when this stopped check is replaced by the given new
 // definition. Its status is unknown if there is none to carry over.
-func (run *activeCheck) stateFor(next discovery.Check) State {
+func (run *activeCheck) stateFor(next registry.Check) State {
 	s := run.state
 	// In Consul, Initial applies only to a new check ID.
-	if !next.Consul && s.At.IsZero() && s.Status == cmp.Or(run.check.Initial, discovery.StatusCritical) {
+	if !next.Consul && s.At.IsZero() && s.Status == cmp.Or(run.check.Initial, registry.StatusCritical) {
 		return State{History: s.History} // the check has had no result and still has its initial status
 	}
 	if !s.Deadline.IsZero() {
@@ -278,27 +278,27 @@ func (run *activeCheck) stateFor(next discovery.Check) State {
 
 // start starts running a check. The last argument is the state to resume from, which comes from the
 // check's previous definition or from an earlier process. It is the zero State if there is none.
-func (r *Runner) start(k Key, c discovery.Check, p pacer, earlier State) *activeCheck {
+func (r *Runner) start(k Key, c registry.Check, p pacer, earlier State) *activeCheck {
 	ctx, cancel := context.WithCancel(r.ctx)
 	run := &activeCheck{key: k, check: c, cancel: cancel, done: make(chan struct{}), reports: make(chan Result), tracker: NewTracker(c.Rise, c.Fall)}
 	run.applied, run.damper.hold, run.pacer = make(chan struct{}), c.Damp, p
 	run.recheck = make(chan struct{}, 1)
 	run.tracker.consul, run.tracker.warnAfter = c.Consul, c.WarnAfter
-	if c.Initial.Serving() && earlier.Status != discovery.StatusCritical {
+	if c.Initial.Serving() && earlier.Status != registry.StatusCritical {
 		run.tracker.status = c.Initial
 	}
-	if c.Consul && earlier.Status.Serving() && earlier.Deadline.IsZero() == (c.Kind != discovery.CheckTTL) {
+	if c.Consul && earlier.Status.Serving() && earlier.Deadline.IsZero() == (c.Kind != registry.CheckTTL) {
 		run.tracker.status = earlier.Status
 	}
 	run.state = State{Status: run.tracker.Status(), Since: time.Now(), History: earlier.History}
 	run.restoreHistory(earlier.History, run.state.Since)
-	if c.Kind == discovery.CheckTTL {
+	if c.Kind == registry.CheckTTL {
 		run.initTTL(earlier)
 	}
 	go func() {
 		defer close(run.done)
 		defer cancel()
-		if c.Kind == discovery.CheckTTL {
+		if c.Kind == registry.CheckTTL {
 			r.listen(ctx, run)
 		} else {
 			r.poll(ctx, run)
@@ -325,14 +325,16 @@ func (r *Runner) observe(run *activeCheck, res Result, track, refused bool) {
 		status = run.tracker.Status()
 		starting := !status.Serving() && !run.tracker.Served() && !run.tracker.Failing() // which is no fall
 		if !starting && run.damper.suppress(status, now) {
-			status, res.Output = discovery.StatusCritical, fmt.Sprintf("flapping: kept critical until the check has been healthy for %v", run.check.Damp)
+			status, res.Output = registry.StatusCritical, fmt.Sprintf(
+				"flapping: kept critical until the check has been healthy for %v", run.check.Damp,
+			)
 		}
 		if s.Provisional = run.crashed() && (status.Serving() || starting); s.Provisional {
-			status = discovery.StatusCritical
+			status = registry.StatusCritical
 		}
 		s.Last, s.At, s.Refused = res.Status, now, refused && !res.Status.Serving()
 	}
-	if run.check.Kind == discovery.CheckTTL {
+	if run.check.Kind == registry.CheckTTL {
 		s.Deadline = now.Add(run.check.TTL)
 	}
 	changed := status != s.Status
@@ -353,13 +355,13 @@ func (r *Runner) observe(run *activeCheck, res Result, track, refused bool) {
 	state := *s
 	r.mu.Unlock()
 	if changed {
-		output := Clip(checkreason.Shorten(state.Output), discovery.MaxReason)
+		output := Clip(checkreason.Shorten(state.Output), registry.MaxReason)
 		r.cfg.Logger.Info("check changed", "check", run.key.String(), "status", state.Status.String(), "output", output)
 	}
 	startChanged := !state.Served && (outputChanged || state.Stuck != wasStuck)
 	if r.cfg.OnChange != nil && (changed || confirmed || decided || startChanged || state.TimedOut != hadTimedOut) {
 		r.cfg.OnChange(run.key, state)
-	} else if r.cfg.OnOutput != nil && outputChanged && state.Status != discovery.StatusPassing {
+	} else if r.cfg.OnOutput != nil && outputChanged && state.Status != registry.StatusPassing {
 		r.cfg.OnOutput(run.key)
 	}
 	if r.cfg.OnHistory != nil && state.History != earlier {
@@ -369,11 +371,11 @@ func (r *Runner) observe(run *activeCheck, res Result, track, refused bool) {
 
 // Report sets the status of a TTL check. When Report returns, [Runner.State] already shows the new
 // status.
-func (r *Runner) Report(k Key, s discovery.Status, output string) error {
+func (r *Runner) Report(k Key, s registry.Status, output string) error {
 	switch s {
-	case discovery.StatusPassing, discovery.StatusWarning, discovery.StatusCritical:
+	case registry.StatusPassing, registry.StatusWarning, registry.StatusCritical:
 	default:
-		return fmt.Errorf("check %s: %w: status %v: report passing, warning or critical", k, discovery.ErrInvalid, s)
+		return fmt.Errorf("check %s: %w: status %v: report passing, warning or critical", k, registry.ErrInvalid, s)
 	}
 	r.mu.Lock()
 	run := r.mu.checks[k]
@@ -381,7 +383,7 @@ func (r *Runner) Report(k Key, s discovery.Status, output string) error {
 	if run == nil {
 		return fmt.Errorf("check %s: %w", k, ErrNoCheck)
 	}
-	if run.check.Kind != discovery.CheckTTL {
+	if run.check.Kind != registry.CheckTTL {
 		return fmt.Errorf("check %s is a %s check: %w", k, run.check.Kind, ErrNotTTL)
 	}
 	select {

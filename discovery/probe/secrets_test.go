@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestOutputsRepeatNoCredentials(t *testing.T) {
@@ -35,9 +35,11 @@ func TestOutputsRepeatNoCredentials(t *testing.T) {
 	defer server.Close()
 	for _, path := range []string{"/", "/echo", "/redirect", "/bad-location", "/garbage", "/%zz"} {
 		for _, follow := range []bool{false, true} {
-			res := new(Prober).Probe(t.Context(), discovery.Check{
-				Kind: discovery.CheckHTTP, Target: server.URL + path + "?token=sesame%2B1#sesame3",
-				Options: &discovery.CheckOptions{Redirects: follow, Headers: map[string]string{"Authorization": "Bearer sesame4"}},
+			res := new(Prober).Probe(t.Context(), registry.Check{
+				Kind: registry.CheckHTTP, Target: server.URL + path + "?token=sesame%2B1#sesame3",
+				Options: &registry.CheckOptions{
+					Redirects: follow, Headers: map[string]string{"Authorization": "Bearer sesame4"},
+				},
 			})
 			if res.Output == "" || strings.Contains(res.Output, "sesame") {
 				t.Errorf("%s: %q", path, res.Output)
@@ -56,9 +58,9 @@ func TestOutputHasTheBodyWithoutSecretsUnlessItIsHidden(t *testing.T) {
 		fmt.Fprint(w, strings.Repeat(q.FormValue("token")+" ", 100))
 	}))
 	defer server.Close()
-	check := discovery.Check{
-		Kind: discovery.CheckHTTP, Target: server.URL + "/?token=" + strings.Repeat("sesame1", 20),
-		Options: &discovery.CheckOptions{Headers: map[string]string{
+	check := registry.Check{
+		Kind: registry.CheckHTTP, Target: server.URL + "/?token=" + strings.Repeat("sesame1", 20),
+		Options: &registry.CheckOptions{Headers: map[string]string{
 			"Authorization": "Basic " + base64.StdEncoding.EncodeToString([]byte("sesame2:sesame3")), "Cookie": "a=b; session=sesame4", "Accept": "application/json",
 		}},
 	}
@@ -91,9 +93,10 @@ func TestFirstLineQuotesNoMalformedResponse(t *testing.T) {
 		}))
 		t.Cleanup(server.Close)
 
-		got := new(Prober).Probe(t.Context(), discovery.Check{Kind: discovery.CheckHTTP, Target: server.URL}).Output
+		got := new(Prober).Probe(t.Context(), registry.Check{Kind: registry.CheckHTTP, Target: server.URL}).Output
 		first, rest, _ := strings.Cut(got, "\n")
-		if !strings.Contains(first, "malformed") || strings.Contains(first, "sesame") || !strings.Contains(rest, "sesame") {
+		if !strings.Contains(first, "malformed") ||
+			strings.Contains(first, "sesame") || !strings.Contains(rest, "sesame") {
 			t.Errorf("%q: got %q, want the response only after the first line", response, got)
 		}
 	}
@@ -117,7 +120,7 @@ func TestPartsOfCredentialsAreConcealed(t *testing.T) {
 	} {
 		var a attempt
 		a.Target = "http://127.0.0.1/?" + c.query
-		a.Options = &discovery.CheckOptions{Send: c.send, Headers: map[string]string{"Authorization": c.authorization}}
+		a.Options = &registry.CheckOptions{Send: c.send, Headers: map[string]string{"Authorization": c.authorization}}
 		if got := a.conceal(c.echo, &url.URL{}); got != c.want {
 			t.Errorf("%+v: got %q", c, got)
 		}
@@ -128,7 +131,10 @@ func TestPatternIsConcealed(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer server.Close()
 	for pattern, want := range map[string]string{"ok open.sesame": "ok …", `ok open\.sesame`: "ok …", `^1\.\d`: `^1\.\d`} {
-		check := discovery.Check{Kind: discovery.CheckHTTP, Target: server.URL + "/?token=open.sesame", Options: &discovery.CheckOptions{Body: pattern}}
+		check := registry.Check{
+			Kind: registry.CheckHTTP, Target: server.URL + "/?token=open.sesame",
+			Options: &registry.CheckOptions{Body: pattern},
+		}
 		if got := new(Prober).Probe(t.Context(), check).Output; !strings.HasSuffix(got, fmt.Sprintf("doesn't match %q", want)) {
 			t.Errorf("%s: got %q", pattern, got)
 		}
@@ -142,7 +148,7 @@ func TestOverlappingHeaderValuesLeaveNoFragment(t *testing.T) {
 		{"User-Agent": "Sekr3t/", "Accept": "3t/Pass"},
 	} {
 		var a attempt
-		a.Options = &discovery.CheckOptions{Headers: headers}
+		a.Options = &registry.CheckOptions{Headers: headers}
 		if got := a.conceal("got Sekr3t/Pass", &url.URL{}); got != "got …" {
 			t.Errorf("%v: got %q", headers, got)
 		}

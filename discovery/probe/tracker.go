@@ -1,6 +1,6 @@
 package probe
 
-import "github.com/musterhq/muster/discovery"
+import "github.com/musterhq/muster/internal/registry"
 
 // A Tracker turns check results into a status. The status depends only on the sequence of results.
 //
@@ -14,7 +14,7 @@ import "github.com/musterhq/muster/discovery"
 // better in a row (P W) change it back to W.
 type Tracker struct {
 	rise, fall int
-	status     discovery.Status
+	status     registry.Status
 	served     bool
 	// worse[l] counts how many of the most recent results in a row were at health level l or worse.
 	// better[l] is the same count for level l or better.
@@ -31,13 +31,13 @@ const (
 	levels
 )
 
-var levelStatus = [levels]discovery.Status{discovery.StatusPassing, discovery.StatusWarning, discovery.StatusCritical}
+var levelStatus = [levels]registry.Status{registry.StatusPassing, registry.StatusWarning, registry.StatusCritical}
 
-func level(s discovery.Status) int {
+func level(s registry.Status) int {
 	switch s {
-	case discovery.StatusPassing:
+	case registry.StatusPassing:
 		return passing
-	case discovery.StatusWarning:
+	case registry.StatusWarning:
 		return warning
 	default:
 		return critical
@@ -46,11 +46,11 @@ func level(s discovery.Status) int {
 
 // NewTracker returns a Tracker whose status is critical. Values of rise and fall below 1 count as 1.
 func NewTracker(rise, fall int) *Tracker {
-	return &Tracker{rise: max(1, rise), fall: max(1, fall), status: discovery.StatusCritical}
+	return &Tracker{rise: max(1, rise), fall: max(1, fall), status: registry.StatusCritical}
 }
 
 // Status returns the current status: passing, warning or critical.
-func (t *Tracker) Status() discovery.Status { return t.status }
+func (t *Tracker) Status() registry.Status { return t.status }
 
 // Served reports whether any result has been good. Until then, the service may still be starting.
 func (t *Tracker) Served() bool { return t.served }
@@ -59,7 +59,7 @@ func (t *Tracker) Served() bool { return t.served }
 func (t *Tracker) Failing() bool { return t.worse[critical] >= t.fall }
 
 // Observe records a result and reports whether the status changed.
-func (t *Tracker) Observe(result discovery.Status) bool {
+func (t *Tracker) Observe(result registry.Status) bool {
 	got := level(result)
 	for l := range levels {
 		if got >= l {
@@ -104,8 +104,8 @@ func (t *Tracker) followConsul(got int) {
 	case t.better[warning] >= t.rise:
 		t.served, t.status = true, levelStatus[got]
 	case t.Failing():
-		t.status = discovery.StatusCritical
-	case t.warnAfter > 0 && t.worse[critical] >= t.warnAfter && t.status == discovery.StatusPassing:
-		t.status = discovery.StatusWarning
+		t.status = registry.StatusCritical
+	case t.warnAfter > 0 && t.worse[critical] >= t.warnAfter && t.status == registry.StatusPassing:
+		t.status = registry.StatusWarning
 	}
 }

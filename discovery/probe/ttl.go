@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // initTTL sets the first deadline of a ttl check that is not running yet. If s is the earlier state
@@ -26,10 +26,10 @@ func (run *activeCheck) initTTL(s State) {
 			s.Deadline = now.Add(ttl)
 			break
 		}
-		if run.tracker.Observe(discovery.StatusCritical) {
+		if run.tracker.Observe(registry.StatusCritical) {
 			s.Status, s.Since = run.tracker.Status(), now
 		}
-		s.Last, s.At, s.Output = discovery.StatusCritical, s.Deadline, run.expired(s.Output).Output
+		s.Last, s.At, s.Output = registry.StatusCritical, s.Deadline, run.expired(s.Output).Output
 		s.Decided, s.Deadline = s.Decided || run.tracker.Failing(), s.Deadline.Add(ttl)
 	}
 	// If the check started with a serving status, treat that status as if it had been reported. It
@@ -41,7 +41,7 @@ func (run *activeCheck) initTTL(s State) {
 // expired returns the result of a missed deadline. last is the check's output until then.
 func (run *activeCheck) expired(last string) Result {
 	const text = "TTL expired"
-	res := Result{Status: discovery.StatusCritical}
+	res := Result{Status: registry.StatusCritical}
 	switch {
 	case !run.check.Consul:
 		res.Output = fmt.Sprintf("no status reported for %v", run.check.TTL)

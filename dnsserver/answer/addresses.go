@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/dnsname"
 )
 
@@ -73,7 +73,7 @@ func (b *builder) addAddresses(
 	}
 	ttl := b.ttl(v)
 	if len(ips) == 0 && external != "" {
-		hosts = append(hosts, destination[string]{external, discovery.DefaultPriority, discovery.DefaultWeight})
+		hosts = append(hosts, destination[string]{external, registry.DefaultPriority, registry.DefaultWeight})
 	}
 	ips, hosts = rank(ips, netip.Addr.Compare), rank(hosts, cmp.Compare)
 	if len(hosts) > 0 && (len(ips) == 0 || hosts[0].priority < ips[0].priority) {

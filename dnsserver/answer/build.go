@@ -8,9 +8,9 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver/records"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/dnsname"
 )
 
@@ -223,7 +223,8 @@ func (b *builder) answerService(name string, p dnsname.Name) {
 		b.answerANY(name)
 	case !found:
 		b.a.Rcode = dns.RcodeNameError
-	case !serving && !(external && p.Kind == dnsname.Service) && v.Policy.EmptyAnswer == discovery.EmptyAnswerNXDomain && (p.Kind == dnsname.Service || p.Kind == dnsname.Port):
+	case !serving && !(external && p.Kind == dnsname.Service) &&
+		v.Policy.EmptyAnswer == registry.EmptyAnswerNXDomain && (p.Kind == dnsname.Service || p.Kind == dnsname.Port):
 		b.a.Rcode = dns.RcodeNameError
 	case p.Consul:
 		b.addressesForANY(name, func() { b.addInstances(name, p, v, chosen) })
@@ -235,7 +236,7 @@ func (b *builder) answerService(name string, p dnsname.Name) {
 
 // addRecords adds the records of a name that exists.
 func (b *builder) addRecords(name string, p dnsname.Name, v *catalog.ServiceView, chosen []*catalog.InstanceView) {
-	match := func(e *discovery.Endpoint) bool { return e.Name == p.Port && proto(e) == p.Proto }
+	match := func(e *registry.Endpoint) bool { return e.Name == p.Port && proto(e) == p.Proto }
 	switch p.Kind {
 	case dnsname.Service, dnsname.Instance:
 		b.addInstances(name, p, v, chosen)
@@ -273,7 +274,7 @@ func (b *builder) addInstances(name string, p dnsname.Name, v *catalog.ServiceVi
 		b.addAddresses(name, p, v, chosen, external)
 	case dns.TypeSRV:
 		if p.Kind == dnsname.Service {
-			b.addSRV(name, v, chosen, func(*discovery.Endpoint) bool { return true })
+			b.addSRV(name, v, chosen, func(*registry.Endpoint) bool { return true })
 		}
 	case dns.TypeTXT:
 		if p.Kind == dnsname.Instance && chosen[0].Serving {
@@ -304,7 +305,7 @@ func selectInstances(all []*catalog.InstanceView, p dnsname.Name) (chosen []*cat
 			return nil, false
 		}
 		has = func(i *catalog.InstanceView) bool {
-			return hasPort(i, func(e *discovery.Endpoint) bool { return e.Name == p.Port && proto(e) == p.Proto })
+			return hasPort(i, func(e *registry.Endpoint) bool { return e.Name == p.Port && proto(e) == p.Proto })
 		}
 	case dnsname.Protocol:
 		if p.Proto == "udp" && len(p.Filters) == 0 {
@@ -312,7 +313,7 @@ func selectInstances(all []*catalog.InstanceView, p dnsname.Name) (chosen []*cat
 			return chosen, true
 		}
 		has = func(i *catalog.InstanceView) bool {
-			return hasPort(i, func(e *discovery.Endpoint) bool { return e.Name != "" && proto(e) == p.Proto })
+			return hasPort(i, func(e *registry.Endpoint) bool { return e.Name != "" && proto(e) == p.Proto })
 		}
 	case dnsname.FilterBranch:
 		has = func(i *catalog.InstanceView) bool {
@@ -328,7 +329,7 @@ func selectInstances(all []*catalog.InstanceView, p dnsname.Name) (chosen []*cat
 	return chosen, slices.ContainsFunc(chosen, has)
 }
 
-func hasPort(i *catalog.InstanceView, match func(*discovery.Endpoint) bool) bool {
+func hasPort(i *catalog.InstanceView, match func(*registry.Endpoint) bool) bool {
 	for k := range i.Instance.Endpoints {
 		if match(&i.Instance.Endpoints[k]) {
 			return true
@@ -337,8 +338,8 @@ func hasPort(i *catalog.InstanceView, match func(*discovery.Endpoint) bool) bool
 	return false
 }
 
-func proto(e *discovery.Endpoint) string {
-	return cmp.Or(e.Proto, discovery.DefaultProto)
+func proto(e *registry.Endpoint) string {
+	return cmp.Or(e.Proto, registry.DefaultProto)
 }
 
 // followCNAME adds a CNAME for name and, if the target is served locally, the target's records.

@@ -10,8 +10,8 @@ import (
 	"github.com/cockroachdb/datadriven"
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func testZone(t testing.TB) *Zone {
@@ -104,9 +104,9 @@ func render(a *Answer) string {
 //	inst ns/svc/id [status] addr:port/name[/proto] … [weight=n] [priority=n] [meta=k=v] [tag=t] [zone=z] [node=n]
 //	policy ns/svc [ttl=n] [max=n] [empty=nxdomain] [external=host] [alias=name]
 func parseSnapshot(rev int64, text string) (*catalog.Snapshot, error) {
-	var instances []discovery.Instance
-	var policies []discovery.Service
-	health := map[discovery.Ref]discovery.Status{}
+	var instances []registry.Instance
+	var policies []registry.Service
+	health := map[registry.Ref]registry.Status{}
 	for line := range strings.Lines(text) {
 		f := strings.Fields(line)
 		if len(f) < 2 || f[0] == "#" {
@@ -114,7 +114,7 @@ func parseSnapshot(rev int64, text string) (*catalog.Snapshot, error) {
 		}
 		name := strings.Split(f[1], "/")
 		if f[0] == "policy" {
-			p := discovery.Service{NS: name[0], Name: name[1]}
+			p := registry.Service{NS: name[0], Name: name[1]}
 			for _, w := range f[2:] {
 				k, v, _ := strings.Cut(w, "=")
 				switch k {
@@ -135,16 +135,16 @@ func parseSnapshot(rev int64, text string) (*catalog.Snapshot, error) {
 			policies = append(policies, p)
 			continue
 		}
-		in := discovery.Instance{NS: name[0], Svc: name[1], ID: name[2]}
+		in := registry.Instance{NS: name[0], Svc: name[1], ID: name[2]}
 		for _, w := range f[2:] {
 			k, v, isPair := strings.Cut(w, "=")
 			switch {
 			case w == "warning":
-				health[in.Ref()] = discovery.StatusWarning
+				health[in.Ref()] = registry.StatusWarning
 			case w == "critical":
-				health[in.Ref()] = discovery.StatusCritical
+				health[in.Ref()] = registry.StatusCritical
 			case w == "draining":
-				in.State = discovery.StateDraining
+				in.State = registry.StateDraining
 			case isPair && k == "weight":
 				fmt.Sscan(v, &in.Weight)
 			case isPair && k == "priority":
@@ -163,7 +163,7 @@ func parseSnapshot(rev int64, text string) (*catalog.Snapshot, error) {
 				in.Meta[mk] = mv
 			default:
 				parts := strings.Split(w, "/")
-				e := discovery.Endpoint{}
+				e := registry.Endpoint{}
 				at := strings.LastIndex(parts[0], ":")
 				e.Addr = strings.Trim(parts[0][:at], "[]")
 				fmt.Sscan(parts[0][at+1:], &e.Port)
@@ -183,7 +183,7 @@ func parseSnapshot(rev int64, text string) (*catalog.Snapshot, error) {
 		snap = snap.WithPolicy(p)
 	}
 	for ref, st := range health {
-		snap = snap.WithHealth(ref, &discovery.Health{Status: st})
+		snap = snap.WithHealth(ref, &registry.Health{Status: st})
 	}
 	return snap, nil
 }
@@ -301,7 +301,7 @@ func TestBasisHoldsUntilDependencyChanges(t *testing.T) {
 	}
 	policyOf := func(ns, svc string) func(*catalog.Snapshot) *catalog.Snapshot {
 		return func(s *catalog.Snapshot) *catalog.Snapshot {
-			return s.WithPolicy(discovery.Service{NS: ns, Name: svc, DNSTTL: 9})
+			return s.WithPolicy(registry.Service{NS: ns, Name: svc, DNSTTL: 9})
 		}
 	}
 	for _, c := range []struct {

@@ -8,9 +8,9 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/internal/registry/dnsname"
 )
 
@@ -123,7 +123,7 @@ func (b *builder) consulInstances(v *catalog.ServiceView) []*catalog.InstanceVie
 		}
 		if addr != "" {
 			i := *w
-			i.Instance.Endpoints = []discovery.Endpoint{{Addr: addr}}
+			i.Instance.Endpoints = []registry.Endpoint{{Addr: addr}}
 			all = append(all, &i)
 		}
 	}

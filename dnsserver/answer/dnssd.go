@@ -6,8 +6,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/dnsname"
 )
 
@@ -42,7 +42,7 @@ func (b *builder) browseKinds(name string, v *catalog.ServiceView) {
 // browsePort adds a PTR record for each serving instance that has the port.
 func (b *builder) browsePort(name string, ttl uint32, v *catalog.ServiceView, chosen []*catalog.InstanceView, p dnsname.Name) {
 	for _, i := range chosen {
-		if i.Serving && hasPort(i, func(e *discovery.Endpoint) bool { return e.Name == p.Port && proto(e) == p.Proto }) {
+		if i.Serving && hasPort(i, func(e *registry.Endpoint) bool { return e.Name == p.Port && proto(e) == p.Proto }) {
 			b.addPTR(name, ttl, i.Instance.ID+"._"+p.Port+"._"+p.Proto+"."+v.Name+"."+v.NS+".svc"+b.suffix())
 		}
 	}

@@ -1,9 +1,9 @@
 package answer
 
 import (
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 )
 
 // ttl returns the TTL of a service's records. Its instances' hints lower only the default.
@@ -45,7 +45,7 @@ func (b *builder) limitNegativeTTL(v *catalog.ServiceView, instances int) {
 // drains itself counts as serving there, because clients may still hold SRV records that name it.
 // One that an operator has taken out does not.
 func asTarget(i *catalog.InstanceView) *catalog.InstanceView {
-	if i.Instance.State != discovery.StateDraining || (i.Override != nil && i.Override.Admin != "") {
+	if i.Instance.State != registry.StateDraining || (i.Override != nil && i.Override.Admin != "") {
 		return i
 	}
 	if given, _ := consuldef.Decode(i.Instance.Consul); given.Maintenance != "" {

@@ -5,15 +5,15 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver/answer"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func ExampleZone_Build() {
-	snap := catalog.NewSnapshot(7, discovery.Instance{
+	snap := catalog.NewSnapshot(7, registry.Instance{
 		ID: "h1", NS: "default", Svc: "web",
-		Endpoints: []discovery.Endpoint{{Name: "http", Proto: "tcp", Addr: "10.0.0.7", Port: 8080}},
+		Endpoints: []registry.Endpoint{{Name: "http", Proto: "tcp", Addr: "10.0.0.7", Port: 8080}},
 	})
 	zone, err := answer.NewZone(answer.Config{})
 	if err != nil {

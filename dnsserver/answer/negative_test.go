@@ -5,24 +5,24 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
-func instanceAt(svc, addr string, hint uint32) discovery.Instance {
-	return discovery.Instance{
+func instanceAt(svc, addr string, hint uint32) registry.Instance {
+	return registry.Instance{
 		NS: "default", Svc: svc, ID: "a", Tags: []string{"v1"}, DNSTTLHint: hint,
-		Endpoints: []discovery.Endpoint{{Name: "http", Proto: "tcp", Addr: addr, Port: 80}},
+		Endpoints: []registry.Endpoint{{Name: "http", Proto: "tcp", Addr: addr, Port: 80}},
 	}
 }
 
 func TestNegativeAnswersAboutAServiceEndWithItsRecords(t *testing.T) {
 	starting := instanceAt("starting", "10.0.0.2", 2)
-	starting.State = discovery.StateStarting
+	starting.State = registry.StateStarting
 	snap := catalog.NewSnapshot(7, starting, instanceAt("web", "10.0.0.1", 2), instanceAt("db", "10.0.0.3", 0),
 		instanceAt("pinned", "10.0.0.4", 2), instanceAt("to-node", "h9.node.z", 2),
 		instanceAt("to-web", "web.svc.z", 0))
-	for _, policy := range []discovery.Service{
+	for _, policy := range []registry.Service{
 		{Name: "web", Aliases: []string{"shop"}},
 		{Name: "pinned", DNSTTL: 30},
 		{Name: "empty"},
@@ -83,7 +83,7 @@ func TestNegativeAnswersAboutAServiceEndWithItsRecords(t *testing.T) {
 
 func TestNamesForSRVHaveNoCNAME(t *testing.T) {
 	snap := catalog.NewSnapshot(7, instanceAt("web", "app.example.org", 0), instanceAt("db", "10.0.0.1", 0)).
-		WithPolicy(discovery.Service{NS: "default", Name: "mail", ExternalName: "mail.example.org"})
+		WithPolicy(registry.Service{NS: "default", Name: "mail", ExternalName: "mail.example.org"})
 	z, err := NewZone(Config{Zone: "z"})
 	if err != nil {
 		t.Fatal(err)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestFirstAddressFollowsPriorityAndWeight(t *testing.T) {
@@ -72,7 +72,7 @@ func TestMaxAddressesLeavesSRVAnswersWhole(t *testing.T) {
 		`{"max_answers":2}`:                   {2, 2},
 		`{"max_addresses":1,"max_answers":2}`: {1, 2},
 	} {
-		p, err := discovery.DecodeService("default", "web", []byte(policy))
+		p, err := registry.DecodeService("default", "web", []byte(policy))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -3,8 +3,8 @@ package answer
 import (
 	"slices"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/dnsname"
 )
 
@@ -14,10 +14,10 @@ func (b *builder) leavesOut(i *catalog.InstanceView, p dnsname.Name) bool {
 	if !b.z.cfg.OnlyPassing || p.Kind == dnsname.Instance || p.Kind == dnsname.PortInstance {
 		return false
 	}
-	if i.Status == discovery.StatusSuspect && i.Health != nil {
-		return i.Health.Status == discovery.StatusWarning
+	if i.Status == registry.StatusSuspect && i.Health != nil {
+		return i.Health.Status == registry.StatusWarning
 	}
-	return i.Status == discovery.StatusWarning
+	return i.Status == registry.StatusWarning
 }
 
 func (b *builder) withoutWarnings(instances []*catalog.InstanceView, p dnsname.Name) []*catalog.InstanceView {

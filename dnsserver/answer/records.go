@@ -9,15 +9,17 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // maxTXTString is the longest character-string of a TXT record.
 const maxTXTString = 255
 
 // addSRV adds an SRV record for each matching endpoint of each serving instance.
-func (b *builder) addSRV(name string, v *catalog.ServiceView, instances []*catalog.InstanceView, match func(*discovery.Endpoint) bool) {
+func (b *builder) addSRV(
+	name string, v *catalog.ServiceView, instances []*catalog.InstanceView, match func(*registry.Endpoint) bool,
+) {
 	ttl := b.ttl(v)
 	type offer struct {
 		rr   *dns.SRV
@@ -91,7 +93,7 @@ func (b *builder) limitList(v *catalog.ServiceView) {
 }
 
 // instanceName returns the DNS name of an instance.
-func (b *builder) instanceName(r discovery.Ref) string {
+func (b *builder) instanceName(r registry.Ref) string {
 	return r.ID + "." + r.Svc + "." + r.NS + ".svc" + b.suffix()
 }
 

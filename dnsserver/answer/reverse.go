@@ -7,8 +7,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // reverseName is a name below in-addr.arpa or ip6.arpa.
@@ -134,7 +134,7 @@ func (z *Zone) BuildReverse(snap *catalog.Snapshot, q Question) *Answer {
 	return b.a
 }
 
-func (b *builder) namesOf(refs []discovery.Ref) []string {
+func (b *builder) namesOf(refs []registry.Ref) []string {
 	if len(refs) == 1 {
 		return []string{b.instanceName(refs[0])}
 	}

@@ -6,8 +6,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/dnsname"
 )
 
@@ -139,7 +139,8 @@ func (b *builder) mayBeHidden(p dnsname.Name) bool {
 
 // isLabel reports whether s, which is in lower case, can name a namespace, a service or a node.
 func isLabel(s string) bool {
-	return s != "" && len(s) <= discovery.MaxLabel && s[0] != '-' && s[len(s)-1] != '-' && !strings.ContainsAny(s, "?_+:=.")
+	return s != "" && len(s) <= registry.MaxLabel && s[0] != '-' &&
+		s[len(s)-1] != '-' && !strings.ContainsAny(s, "?_+:=.")
 }
 
 // offering returns the services from which to answer a question about a port kind in the whole
@@ -183,7 +184,9 @@ func namesOffering(snap *catalog.Snapshot, kind catalog.PortKind) (names []catal
 // countServing returns the number of serving instances that have a port of the given kind.
 func countServing(v *catalog.ServiceView, kind catalog.PortKind) (n int) {
 	for _, i := range v.Instances {
-		if i.Serving && hasPort(i, func(e *discovery.Endpoint) bool { return e.Name == kind.Name && proto(e) == kind.Proto }) {
+		if i.Serving && hasPort(i, func(e *registry.Endpoint) bool {
+			return e.Name == kind.Name && proto(e) == kind.Proto
+		}) {
 			n++
 		}
 	}

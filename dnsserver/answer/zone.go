@@ -8,13 +8,13 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/dnsname"
 )
 
 // Defaults of Config.
 const (
-	DefaultZone       = discovery.DefaultZone
+	DefaultZone       = registry.DefaultZone
 	DefaultTTL        = 5
 	DefaultMaxAnswers = 16
 	DefaultMaxSRV     = 64

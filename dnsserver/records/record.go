@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/dnsname"
 )
 
@@ -139,7 +139,7 @@ func labelOf(segment string, last bool) string {
 		return segment // for Decode to reject
 	}
 	// The slash makes Label add a hash in every case.
-	return discovery.Label(segment + "/")
+	return registry.Label(segment + "/")
 }
 
 // Zone returns ZONE if the record is a name server, stored at or below ns.dns.ZONE, or else "".

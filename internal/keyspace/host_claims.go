@@ -6,7 +6,7 @@ import (
 )
 
 // Claims returns the fields "node" and "owner" of an instance record. For every record that
-// discovery.DecodeInstance accepts, the results equal the decoded fields, or are both empty. They
+// registry.DecodeInstance accepts, the results equal the decoded fields, or are both empty. They
 // are empty if JSON decoders could disagree, because one of the two fields is repeated or is also
 // spelled in another case.
 //

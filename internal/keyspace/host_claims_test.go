@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 var claimCases = []struct{ record, node, owner string }{
@@ -73,13 +73,13 @@ func FuzzClaimsAgreeWithTheDecoder(f *testing.F) {
 	f.Add(string(sampleRecord()))
 	f.Fuzz(func(t *testing.T, record string) {
 		node, owner := keyspace.Claims([]byte(record))
-		in, err := discovery.DecodeInstance(discovery.Ref{NS: "default", Svc: "web", ID: "x"}, []byte(record))
+		in, err := registry.DecodeInstance(registry.Ref{NS: "default", Svc: "web", ID: "x"}, []byte(record))
 		if err != nil {
 			return
 		}
 		var plain struct{ Node, Owner string }
 		if isAmbiguous(t, record) {
-			in = discovery.Instance{}
+			in = registry.Instance{}
 		} else if err := json.Unmarshal([]byte(record), &plain); err != nil {
 			t.Fatal(err)
 		}
@@ -90,9 +90,9 @@ func FuzzClaimsAgreeWithTheDecoder(f *testing.F) {
 }
 
 func sampleRecord() []byte {
-	in := discovery.Instance{
+	in := registry.Instance{
 		ID: "x", Svc: "web", Node: "a", Owner: "a", Epoch: 1 << 40, Tags: []string{"v2"}, Meta: map[string]string{"node": "b"},
-		Endpoints: []discovery.Endpoint{{Name: "http", Addr: "10.0.0.7", Port: 8080}},
+		Endpoints: []registry.Endpoint{{Name: "http", Addr: "10.0.0.7", Port: 8080}},
 	}
 	in.Normalize()
 	return in.Encode()

@@ -5,39 +5,39 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/dnsserver/records"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
 func TestKeysMatchThePackagesThatDefineThem(t *testing.T) {
 	h := &keyspace.Host{Node: "web", Services: []string{"*/*"}}
 	reads, writes := interval.Union(h.Reads()...), interval.Union(h.Writes(interval.Union(interval.From(nil)))...)
-	ref := discovery.Ref{NS: "shop", Svc: "db", ID: "x"}
+	ref := registry.Ref{NS: "shop", Svc: "db", ID: "x"}
 	for key, want := range map[string]string{ // r: read, w: write, g: governed
-		ref.InstanceKey():                      "rg",
-		ref.HealthKey():                        "rg",
-		discovery.Leased()[3] + "shop/db/x/1f": "rg",
-		discovery.NodeOverrideKey("web"):       "rg",
-		hostrecord.HostKey("web"):              "rw",
-		hostrecord.AddressKey("web"):           "rw",
-		records.Prefix + "org/example":         "rw",
-		ref.InstanceKey() + "/":                "r",
-		ref.OverrideKey():                      "r",
-		ref.NoteKey():                          "r",
-		discovery.ServiceKey("shop", "db"):     "r",
-		discovery.SuspectMark + "1f":           "r",
-		discovery.NodeOverrideKey("web-1"):     "r",
-		hostrecord.AddressKey("web-1"):         "r",
-		linkstate.NameKey:                      "r",
-		linkstate.CursorKey("us"):              "r",
-		hostrecord.HostKey("web-1"):            "",
-		hostrecord.VanishedKey("shop", "db"):   "",
-		linkstate.StateRoot("us"):              "",
-		"/muster/other":                        "w",
+		ref.InstanceKey():                     "rg",
+		ref.HealthKey():                       "rg",
+		registry.Leased()[3] + "shop/db/x/1f": "rg",
+		registry.NodeOverrideKey("web"):       "rg",
+		hostrecord.HostKey("web"):             "rw",
+		hostrecord.AddressKey("web"):          "rw",
+		records.Prefix + "org/example":        "rw",
+		ref.InstanceKey() + "/":               "r",
+		ref.OverrideKey():                     "r",
+		ref.NoteKey():                         "r",
+		registry.ServiceKey("shop", "db"):     "r",
+		registry.SuspectMark + "1f":           "r",
+		registry.NodeOverrideKey("web-1"):     "r",
+		hostrecord.AddressKey("web-1"):        "r",
+		linkstate.NameKey:                     "r",
+		linkstate.CursorKey("us"):             "r",
+		hostrecord.HostKey("web-1"):           "",
+		hostrecord.VanishedKey("shop", "db"):  "",
+		linkstate.StateRoot("us"):             "",
+		"/muster/other":                       "w",
 	} {
 		got := ""
 		for i, ok := range []bool{reads.Contains([]byte(key)), writes.Contains([]byte(key)), h.Governs([]byte(key))} {

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/limit/fairshare"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/aliases"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
@@ -56,19 +56,21 @@ func (a *API) local(r *request) []registrar.Service {
 
 // readable returns the services that API.local returns, except those for which the caller may not
 // read all required keys. Each function in the argument keys returns one required key of a service.
-func (a *API) readable(r *request, keys ...func(discovery.Ref) string) ([]registrar.Service, error) {
+func (a *API) readable(r *request, keys ...func(registry.Ref) string) ([]registrar.Service, error) {
 	return a.readableOf(r, a.local(r), keys...)
 }
 
 // readableOf is like readable, but selects from the given services.
-func (a *API) readableOf(r *request, services []registrar.Service, keys ...func(discovery.Ref) string) ([]registrar.Service, error) {
-	if err := a.cfg.MayRead(r.Context(), discovery.Prefix); !errors.Is(err, sdk.ErrPermissionDenied) {
+func (a *API) readableOf(
+	r *request, services []registrar.Service, keys ...func(registry.Ref) string,
+) ([]registrar.Service, error) {
+	if err := a.cfg.MayRead(r.Context(), registry.Prefix); !errors.Is(err, sdk.ErrPermissionDenied) {
 		return services, err
 	}
 	var failed error
 	for _, key := range keys {
 		services = slices.DeleteFunc(services, func(s registrar.Service) bool {
-			err := a.cfg.MayRead(r.Context(), key(discovery.Ref{NS: s.Instance.NS, Svc: s.Instance.Svc}))
+			err := a.cfg.MayRead(r.Context(), key(registry.Ref{NS: s.Instance.NS, Svc: s.Instance.Svc}))
 			if !errors.Is(err, sdk.ErrPermissionDenied) {
 				failed = cmp.Or(failed, err)
 			}
@@ -91,7 +93,7 @@ func (r *request) decode(into any) error {
 
 // mayChange checks that the caller may change the instance. The caller needs the same permissions
 // as for writing the instance to the store directly.
-func (a *API) mayChange(r *request, ref discovery.Ref) error {
+func (a *API) mayChange(r *request, ref registry.Ref) error {
 	if err := a.cfg.MayWrite(r.Context(), ref.InstanceKey()); err != nil {
 		return err
 	}
@@ -99,7 +101,7 @@ func (a *API) mayChange(r *request, ref discovery.Ref) error {
 }
 
 // admit validates a registration and checks that the caller may change it.
-func (a *API) admit(r *request, reg registration) (ref discovery.Ref, err error) {
+func (a *API) admit(r *request, reg registration) (ref registry.Ref, err error) {
 	cfg, err := reg.config()
 	if err == nil {
 		ref, err = a.cfg.Registrar.Vet(Source, cfg)
@@ -127,7 +129,8 @@ func (a *API) edit(r *request, ns, id string, defined definitions, change func(o
 		// Reject the change if a service from another source has this ID. There is one exception:
 		// if this API already holds a registration with the ID, a service with another name does
 		// not block changes to that registration.
-		if keyOf(&s) == key && s.Source != Source && (own == nil || discovery.Label(own.Service.Name) == s.Instance.Svc) {
+		if keyOf(&s) == key && s.Source != Source && (own == nil ||
+			registry.Label(own.Service.Name) == s.Instance.Svc) {
 			return cmp.Or(a.mayChange(r, s.Instance.Ref()), errOtherSource(id, s.Source))
 		}
 	}
@@ -142,7 +145,7 @@ func (a *API) edit(r *request, ns, id string, defined definitions, change func(o
 		if err == nil && next != nil {
 			next.Remote = remotePartsAfter(old, next, defined, r.remote)
 		}
-		var ref discovery.Ref
+		var ref registry.Ref
 		for _, reg := range []*registration{old, next} {
 			if err == nil && reg != nil {
 				// admit may call the cluster, so it must run without any lock held.
@@ -210,7 +213,8 @@ func (a *API) claim(r *request, old, next *registration, defined definitions) er
 
 // notFound returns a 404 error, unless the caller's credentials are rejected.
 func (a *API) notFound(r *request, format, id string) error {
-	if err := a.cfg.MayRead(r.Context(), discovery.Prefix); errors.Is(err, sdk.ErrUnauthenticated) || errors.Is(err, sdk.ErrTooManyRequests) {
+	if err := a.cfg.MayRead(r.Context(), registry.Prefix); errors.Is(err, sdk.ErrUnauthenticated) ||
+		errors.Is(err, sdk.ErrTooManyRequests) {
 		return err
 	}
 	return statusError(http.StatusNotFound, format, id)
@@ -218,17 +222,17 @@ func (a *API) notFound(r *request, format, id string) error {
 
 // awaitEdit waits until the catalog shows that the registration "old" was replaced with "next". ref
 // names the instance of next, or that of old if next is nil.
-func (a *API) awaitEdit(ctx context.Context, old, next *registration, ref discovery.Ref) {
+func (a *API) awaitEdit(ctx context.Context, old, next *registration, ref registry.Ref) {
 	a.awaitDefined(ctx, ref)
-	if old != nil && next != nil && discovery.Label(old.Service.Name) != ref.Svc {
-		ref.Svc = discovery.Label(old.Service.Name)
+	if old != nil && next != nil && registry.Label(old.Service.Name) != ref.Svc {
+		ref.Svc = registry.Label(old.Service.Name)
 		a.awaitDefined(ctx, ref)
 	}
 }
 
 // awaitDefined waits until the catalog shows the instance as the registrar defines it now, or no
 // longer shows an instance that the registrar does not define.
-func (a *API) awaitDefined(ctx context.Context, ref discovery.Ref) {
+func (a *API) awaitDefined(ctx context.Context, ref registry.Ref) {
 	a.awaitStored(ctx, ref, func(stored *catalog.InstanceView) bool {
 		services := a.cfg.Registrar.Services()
 		k := slices.IndexFunc(services, func(s registrar.Service) bool { return s.Instance.Ref() == ref })
@@ -237,7 +241,7 @@ func (a *API) awaitDefined(ctx context.Context, ref discovery.Ref) {
 		}
 		want, got := services[k].Instance, &stored.Instance
 		want.Epoch, want.StartUnixMS = got.Epoch, got.StartUnixMS
-		if got.State == discovery.StateStarting {
+		if got.State == registry.StateStarting {
 			want.State = got.State
 		}
 		return bytes.Equal(want.EncodeKnown(), got.EncodeKnown())
@@ -250,7 +254,7 @@ const storeTimeout = 2 * time.Second
 
 // awaitStored waits until the catalog shows a write, so that clients read their own writes as in
 // Consul. The registration is already saved on this host's disk, so a timeout is not an error.
-func (a *API) awaitStored(ctx context.Context, ref discovery.Ref, stored func(*catalog.InstanceView) bool) {
+func (a *API) awaitStored(ctx context.Context, ref registry.Ref, stored func(*catalog.InstanceView) bool) {
 	node := a.cfg.Registrar.Config().Node.Name
 	a.awaitSnapshot(ctx, node, func(snap *catalog.Snapshot) bool { return stored(findInstance(snap, node, ref)) })
 }
@@ -278,7 +282,7 @@ func (a *API) awaitSnapshot(ctx context.Context, node string, shows func(*catalo
 }
 
 // findInstance returns an instance of the node, or nil.
-func findInstance(snap *catalog.Snapshot, node string, ref discovery.Ref) *catalog.InstanceView {
+func findInstance(snap *catalog.Snapshot, node string, ref registry.Ref) *catalog.InstanceView {
 	if !snap.Partial() {
 		return snap.Instance(ref.NS, ref.Svc, ref.ID)
 	}

@@ -15,13 +15,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/client/httpstatus"
 	"github.com/musterhq/muster/internal/files/statefile"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -223,7 +223,7 @@ func badRequest(format string, args ...any) error {
 }
 
 var statuses = []httpstatus.Rule{
-	{Err: discovery.ErrInvalid, Status: http.StatusBadRequest},
+	{Err: registry.ErrInvalid, Status: http.StatusBadRequest},
 	{Err: registrar.ErrConfig, Status: http.StatusBadRequest},
 }
 
@@ -245,7 +245,8 @@ func describe(err error) (int, string) {
 		if reason, ok := strings.CutPrefix(httpstatus.ReasonedDenial(err), "permission denied: "); ok {
 			return code, "Permission denied: " + reason
 		}
-		return code, "Permission denied: the user's roles do not grant access to these keys; services are stored under " + discovery.Prefix
+		return code, "Permission denied: the user's roles do not grant access to these keys; " +
+			"services are stored under " + registry.Prefix
 	case code == http.StatusBadRequest, code == http.StatusRequestEntityTooLarge, code == http.StatusTooManyRequests, errors.Is(err, sdk.ErrQuotaExceeded):
 		return code, err.Error()
 	}
@@ -265,7 +266,7 @@ func (r *request) flag(name string) (bool, error) {
 }
 
 func (r *request) namespace() string {
-	return strings.ToLower(cmp.Or(r.query.Get("ns"), r.Header.Get("X-Consul-Namespace"), discovery.DefaultNamespace))
+	return strings.ToLower(cmp.Or(r.query.Get("ns"), r.Header.Get("X-Consul-Namespace"), registry.DefaultNamespace))
 }
 
 const (

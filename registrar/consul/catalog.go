@@ -12,12 +12,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 	"github.com/musterhq/muster/sdk"
@@ -155,20 +155,20 @@ func (a *API) instancesAt(ctx context.Context, node string, rev int64) ([]*catal
 
 // An instanceChange holds the values to store for an instance. A nil value deletes its key.
 type instanceChange struct {
-	ref              discovery.Ref
+	ref              registry.Ref
 	instance, health []byte
 }
 
 // changes compares the node's services with the instances that it was made from. The service named
 // is always included, because a catalog may retain an instance that a restored store lacks.
 func (n *externalNode) changes(before []*catalog.InstanceView, named string, now int64) (changes []instanceChange, err error) {
-	old := map[discovery.Ref]instanceChange{}
+	old := map[registry.Ref]instanceChange{}
 	for _, i := range before {
 		if consulnode.IsExternal(&i.Instance) {
 			old[i.Instance.Ref()] = encodeChange(&i.Instance, i.Health)
 		}
 	}
-	wanted := map[discovery.Ref]bool{}
+	wanted := map[registry.Ref]bool{}
 	for _, key := range slices.Sorted(maps.Keys(n.services)) {
 		in, h := n.records(n.services[key], now)
 		c := encodeChange(&in, h)
@@ -180,7 +180,7 @@ func (n *externalNode) changes(before []*catalog.InstanceView, named string, now
 		if key != named && bytes.Equal(was.instance, c.instance) && bytes.Equal(was.health, c.health) {
 			continue
 		}
-		if err := in.Validate(discovery.Naming{}); err != nil {
+		if err := in.Validate(registry.Naming{}); err != nil {
 			return nil, badRequest("service %.64q: %v", in.GivenName(), err)
 		}
 		changes = append(changes, c)
@@ -193,7 +193,7 @@ func (n *externalNode) changes(before []*catalog.InstanceView, named string, now
 	return changes, nil
 }
 
-func encodeChange(in *discovery.Instance, h *discovery.Health) instanceChange {
+func encodeChange(in *registry.Instance, h *registry.Health) instanceChange {
 	c := instanceChange{ref: in.Ref(), instance: in.Encode()}
 	if h != nil {
 		c.health = h.Encode()

@@ -8,12 +8,12 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/redact"
-	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 	"github.com/musterhq/muster/registrar/internal/consulview"
@@ -39,10 +39,10 @@ type externalNode struct {
 }
 
 type externalService struct {
-	instance discovery.Instance // records sets its field Consul
-	given    consuldef.Service  // without checks
+	instance registry.Instance // records sets its field Consul
+	given    consuldef.Service // without checks
 	checks   map[string]hostrecord.Check
-	health   *discovery.Health // the stored health, or nil
+	health   *registry.Health // the stored health, or nil
 }
 
 // newExternalNode returns the node with the given record and instances. It ignores the instances
@@ -108,16 +108,19 @@ func (n *externalNode) describe(q *consuljson.CatalogRegistration) error {
 		return badRequest("Must provide address if SkipNodeUpdate is not set")
 	case q.ID != "" && !uuid.MatchString(q.ID):
 		return badRequest("Bad node ID: specify a UUID, or omit the ID")
-	case len(q.Node) > discovery.MaxText || strings.ContainsFunc(q.Node, unicode.IsControl):
-		return badRequest("Node: use at most %d bytes of printable text", discovery.MaxText)
+	case len(q.Node) > registry.MaxText || strings.ContainsFunc(q.Node, unicode.IsControl):
+		return badRequest("Node: use at most %d bytes of printable text", registry.MaxText)
 	}
 	host, _, err := consuljson.SplitAddress(q.Address)
 	if err != nil || host == "" {
 		host = q.Address // Validate says what is wrong with it
 	}
 	// A catalog ignores a node whose address would not be valid for an instance.
-	like := discovery.Instance{ID: "a", NS: "a", Svc: "a", Worker: true, Node: n.name, Addr: host, Meta: q.NodeMeta, TaggedAddrs: q.TaggedAddresses}
-	if err := like.Validate(discovery.Naming{}); err != nil {
+	like := registry.Instance{
+		ID: "a", NS: "a", Svc: "a", Worker: true, Node: n.name,
+		Addr: host, Meta: q.NodeMeta, TaggedAddrs: q.TaggedAddresses,
+	}
+	if err := like.Validate(registry.Naming{}); err != nil {
 		return badRequest("node %q: %v", q.Node, err)
 	}
 	n.addr, n.details = host, hostrecord.Details{External: true, ID: q.ID, Meta: q.NodeMeta, Tagged: q.TaggedAddresses, Locality: q.Locality, Checks: n.details.Checks}
@@ -139,15 +142,16 @@ func (n *externalNode) addService(def consuljson.Service, ns string) error {
 	if err != nil {
 		return badRequest("service %.64q: %v", def.Name, err)
 	}
-	in := discovery.Instance{
-		NS: ns, Svc: discovery.Label(def.Name), ID: discovery.LocalID(n.name, def.ID), OriginalID: def.ID, Node: n.name, Owner: hostrecord.ExternalOwner,
+	in := registry.Instance{
+		NS: ns, Svc: registry.Label(def.Name), ID: registry.LocalID(n.name, def.ID),
+		OriginalID: def.ID, Node: n.name, Owner: hostrecord.ExternalOwner,
 		Tags: cfg.Tags, Meta: cfg.Meta, TaggedAddrs: cfg.TaggedAddrs, Weight: cfg.Weight, WarnWeight: cfg.WarnWeight, Zero: cfg.Zero,
 	}
 	if in.Svc != def.Name {
 		in.OriginalName = def.Name
 	}
 	for _, name := range cfg.Consul.PortOrder(slices.Collect(maps.Keys(cfg.Ports))) {
-		in.Endpoints = append(in.Endpoints, discovery.Endpoint{Name: name, Addr: cfg.Addr, Port: cfg.Ports[name].Number})
+		in.Endpoints = append(in.Endpoints, registry.Endpoint{Name: name, Addr: cfg.Addr, Port: cfg.Ports[name].Number})
 	}
 	if in.Worker = len(in.Endpoints) == 0; in.Worker && !cfg.Consul.Unlisted {
 		in.Addr = cfg.Addr
@@ -172,8 +176,12 @@ func (n *externalNode) addCheck(given consuljson.CatalogCheck, ns string) error 
 	switch {
 	case c.ID == "":
 		return badRequest("a check has neither a CheckID nor a Name: specify one")
-	case max(len(c.ID), len(c.Name), len(c.Type)) > discovery.MaxText || strings.ContainsFunc(c.ID, unicode.IsControl) || redact.Text(c.ID) != c.ID:
-		return badRequest("a check's CheckID, Name or Type is invalid: use at most %d bytes of printable text without credentials", discovery.MaxText)
+	case max(len(c.ID), len(c.Name), len(c.Type)) > registry.MaxText ||
+		strings.ContainsFunc(c.ID, unicode.IsControl) || redact.Text(c.ID) != c.ID:
+		return badRequest(
+			"a check's CheckID, Name or Type is invalid: use at most %d bytes of printable text without credentials",
+			registry.MaxText,
+		)
 	case len(c.Notes) > maxExternalText:
 		return badRequest("check %q: Notes has %d bytes: use at most %d", c.ID, len(c.Notes), maxExternalText)
 	case !known:
@@ -241,7 +249,7 @@ func (n *externalNode) record() []byte {
 
 // records returns what to store for a service. The health is nil if no check applies. The argument
 // now is the time in Unix milliseconds.
-func (n *externalNode) records(s *externalService, now int64) (discovery.Instance, *discovery.Health) {
+func (n *externalNode) records(s *externalService, now int64) (registry.Instance, *registry.Health) {
 	in, given, serviceID := s.instance, s.given, consulview.ServiceID(&s.instance)
 	in.Normalize() // also copies the endpoints
 	in.Locality.Region, in.Locality.Zone = cmp.Or(given.Locality.Region, n.details.Locality.Region), cmp.Or(given.Locality.Zone, n.details.Locality.Zone)
@@ -253,11 +261,14 @@ func (n *externalNode) records(s *externalService, now int64) (discovery.Instanc
 			in.Addr = n.addr
 		}
 	}
-	h := &discovery.Health{Status: discovery.StatusPassing, Checks: map[string]discovery.Status{}, Reports: map[string]string{}, SinceUnixMS: now}
+	h := &registry.Health{
+		Status: registry.StatusPassing, Checks: map[string]registry.Status{},
+		Reports: map[string]string{}, SinceUnixMS: now,
+	}
 	add := func(key string, c hostrecord.Check, reason string) {
 		h.Checks[key] = consulnode.Status(c)
-		if worst := discovery.Worst(h.Status, h.Checks[key]); worst != h.Status {
-			h.Status, h.Reason = worst, probe.Clip(reason, discovery.MaxReason)
+		if worst := registry.Worst(h.Status, h.Checks[key]); worst != h.Status {
+			h.Status, h.Reason = worst, probe.Clip(reason, registry.MaxReason)
 		}
 	}
 	given.Checks = map[string]consuldef.Check{}

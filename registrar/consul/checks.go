@@ -6,11 +6,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/limit/fairshare"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 	"github.com/musterhq/muster/registrar/internal/consulview"
@@ -37,7 +37,7 @@ func (r registration) definition(stored string) consuljson.Check {
 }
 
 func (a *API) localChecks(r *request) error {
-	local, err := a.readable(r, discovery.Ref.InstanceKey, discovery.Ref.HealthKey)
+	local, err := a.readable(r, registry.Ref.InstanceKey, registry.Ref.HealthKey)
 	if err != nil {
 		return err
 	}
@@ -137,7 +137,7 @@ func prefer(all []match, wanted func(match) bool) []match {
 	return slices.DeleteFunc(all, func(m match) bool { return !wanted(m) })
 }
 
-func reporter(status discovery.Status) handler {
+func reporter(status registry.Status) handler {
 	return func(a *API, r *request) error { return a.report(r, status, r.query.Get("note")) }
 }
 
@@ -153,7 +153,7 @@ func (a *API) updateCheck(r *request) error {
 	return a.report(r, status, update.Output)
 }
 
-func (a *API) report(r *request, status discovery.Status, output string) error {
+func (a *API) report(r *request, status registry.Status, output string) error {
 	if handled, err := a.reportNodeCheck(r, status, output); handled {
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 )

@@ -5,9 +5,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/files/statefile"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 	"github.com/musterhq/muster/registrar/internal/consulview"
@@ -64,7 +64,7 @@ func (w *authors) saveLocked() error {
 
 // takeOver records that a permitted request writes the subjects, which are in the namespace ns.
 func (a *API) takeOver(r *request, ns string, subjects ...consuldef.Subject) error {
-	if r.copying || ns != discovery.DefaultNamespace {
+	if r.copying || ns != registry.DefaultNamespace {
 		return nil
 	}
 	w := &a.authors
@@ -87,7 +87,7 @@ func (a *API) takeOver(r *request, ns string, subjects ...consuldef.Subject) err
 }
 
 func (a *API) takeOverOnNode(r *request, kind consuldef.Kind, check string) error {
-	return a.takeOver(r, discovery.DefaultNamespace, consuldef.Subject{Kind: kind, Check: check})
+	return a.takeOver(r, registry.DefaultNamespace, consuldef.Subject{Kind: kind, Check: check})
 }
 
 func (a *API) takeOverService(r *request, ns, id string, checks []string) error {

@@ -8,10 +8,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/httpx"
-	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 )
@@ -34,7 +34,7 @@ func hastyRequest(ctx context.Context) *request {
 }
 
 func (c *copier) registration(id string) *registration {
-	return (*c.registrations.table.Load())[tableKey(discovery.DefaultNamespace, id)]
+	return (*c.registrations.table.Load())[tableKey(registry.DefaultNamespace, id)]
 }
 
 // copyService copies a service. If its definition is refused, an earlier copy must not get traffic with
@@ -55,7 +55,7 @@ func (c *copier) defineService(ctx context.Context, o consuldef.Original) (chang
 		return false, badRequest("%v", err)
 	}
 	next, defined := registration{Service: listed.Service}, definitions{service: true}
-	next.Service.Namespace = discovery.DefaultNamespace
+	next.Service.Namespace = registry.DefaultNamespace
 	for _, data := range o.Checks {
 		var check consuljson.Check
 		if err := consuljson.Unmarshal(data, &check); err != nil {
@@ -76,7 +76,7 @@ func (c *copier) defineService(ctx context.Context, o consuldef.Original) (chang
 	// A new service must get no traffic before its maintenance is copied.
 	maintenance := consuldef.Subject{Kind: consuldef.KindMaintenance, Service: o.Service}
 	if m, ok := c.originals[maintenance]; ok && old == nil {
-		next.Maintenance, next.Reason = true, probe.Clip(m.Text, discovery.MaxText)
+		next.Maintenance, next.Reason = true, probe.Clip(m.Text, registry.MaxText)
 		c.authors.setLocked(maintenance, time.Time{})
 	}
 	replace := func(current *registration) (*registration, error) {
@@ -89,7 +89,7 @@ func (c *copier) defineService(ctx context.Context, o consuldef.Original) (chang
 		return &next, nil
 	}
 	//nolint:contextcheck // the request carries it
-	return true, c.edit(hastyRequest(ctx), discovery.DefaultNamespace, o.Service, defined, replace)
+	return true, c.edit(hastyRequest(ctx), registry.DefaultNamespace, o.Service, defined, replace)
 }
 
 // sameJSON compares two definitions as they are saved, where an empty list is the same as none.
@@ -100,7 +100,7 @@ func sameJSON(a, b any) bool {
 }
 
 func (c *copier) removeService(id string) (changed bool, _ error) {
-	key := tableKey(discovery.DefaultNamespace, id)
+	key := tableKey(registry.DefaultNamespace, id)
 	if _, ok := c.registrations.leftOut()[key]; ok {
 		return true, c.registrations.forget(key)
 	}
@@ -135,7 +135,7 @@ func (c *copier) inMaintenance(ctx context.Context, id string) bool {
 		_, in := c.localMaintenance(ctx)
 		return in
 	}
-	return c.services[id] != nil && c.services[id].Status() == discovery.StatusDraining
+	return c.services[id] != nil && c.services[id].Status() == registry.StatusDraining
 }
 
 func (c *copier) copyMaintenance(ctx context.Context, id string, enable bool, reason string) (changed bool, _ error) {

@@ -5,15 +5,15 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 )
 
 // stored returns the only instance of a service.
-func (r *rig) stored(service string) discovery.Instance {
+func (r *rig) stored(service string) registry.Instance {
 	r.Helper()
-	return r.cfg.Catalog.Snapshot().Service(discovery.DefaultNamespace, service).WithWorkers()[0].Instance
+	return r.cfg.Catalog.Snapshot().Service(registry.DefaultNamespace, service).WithWorkers()[0].Instance
 }
 
 func TestAnyAddressIsReturnedAsGiven(t *testing.T) {

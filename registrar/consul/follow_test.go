@@ -13,8 +13,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/authpb"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar/internal/consulview"
@@ -48,7 +48,8 @@ var globalReads = []string{
 
 func randomWrite(rng *rand.Rand) string {
 	of := func(choices ...string) string { return choices[rng.IntN(len(choices))] }
-	dc, service, node := of("", "", "", "eu:"), of("web", "web", "db", "web.shop", discovery.Label("My_App")), of("h2", "h3")
+	dc, service, node := of("", "", "", "eu:"), of("web", "web",
+		"db", "web.shop", registry.Label("My_App")), of("h2", "h3")
 	id := dc + service + "/" + of("a", "b")
 	switch rng.IntN(10) {
 	case 0:
@@ -183,7 +184,7 @@ func TestACallerWithoutPermissionFollowsNothing(t *testing.T) {
 func TestARefusalOfTheAgentIsNotReportedAsAnOutage(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		root := r.member.EnableAuth(r.T, "agent")
-		membertest.Grant(r.T, root, "agent", authpb.READ, discovery.Prefix+"inst/default/")
+		membertest.Grant(r.T, root, "agent", authpb.READ, registry.Prefix+"inst/default/")
 		r.cfg.Client = r.member.Login(r.T, "agent")
 		p := r.startPartial()
 		defer p.stop()

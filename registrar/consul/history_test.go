@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/node/restore"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/golden"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
@@ -130,7 +130,7 @@ func TestNumberingOffsetsOnlyRevisionsThatMayRepeat(t *testing.T) {
 func TestAChangeWithoutARevisionRaisesTheIndex(t *testing.T) {
 	var x indexes
 	web := topic{oneService, catalog.ServiceName{NS: "default", Name: "web"}}
-	snap := catalog.NewSnapshot(5, discovery.Instance{NS: "default", Svc: "web", ID: "a"})
+	snap := catalog.NewSnapshot(5, registry.Instance{NS: "default", Svc: "web", ID: "a"})
 	for want := int64(6); want <= 7; want++ {
 		x.advance(catalog.Change{Old: snap, New: snap, Services: []catalog.ServiceName{web.service}})
 		if got := x.stateOf(nil, web).index; got != want || x.numbers.highest != want {

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
@@ -17,11 +17,11 @@ import (
 func TestDisplacedInstanceLeavesTheLookupsThatItsReplacementMatches(t *testing.T) {
 	listener := must.Get(net.Listen("tcp", "127.0.0.1:0"))
 	t.Cleanup(func() { listener.Close() })
-	old := discovery.Instance{
+	old := registry.Instance{
 		NS: "default", Svc: "db", ID: "old", Node: "h8", Tags: []string{"primary", "v1"},
 		Meta:      map[string]string{"env": "prod", "shard": "a"},
-		Locality:  discovery.Locality{Zone: "z1", Labels: map[string]string{"disk": "ssd"}},
-		Endpoints: []discovery.Endpoint{{Addr: "127.0.0.1", Port: uint32(listener.Addr().(*net.TCPAddr).Port)}},
+		Locality:  registry.Locality{Zone: "z1", Labels: map[string]string{"disk": "ssd"}},
+		Endpoints: []registry.Endpoint{{Addr: "127.0.0.1", Port: uint32(listener.Addr().(*net.TCPAddr).Port)}},
 	}
 	old.Normalize()
 	next := old

@@ -10,9 +10,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/client/httpstatus"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -40,7 +40,7 @@ func (a *API) keyRange(r *request, prefix bool) (keyRange, error) {
 
 // checkKeyScope rejects a request for the keys of another namespace or data centre.
 func (a *API) checkKeyScope(r *request) error {
-	if r.namespace() != discovery.DefaultNamespace {
+	if r.namespace() != registry.DefaultNamespace {
 		return errKeyNamespace
 	}
 	return a.requireLocal(r, "keys")

@@ -11,10 +11,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/limit/fairshare"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consulview"
@@ -39,7 +39,7 @@ func (a *API) showLocal(s consulview.Service) agentService {
 }
 
 func (a *API) localServices(r *request) error {
-	local, err := a.readable(r, discovery.Ref.InstanceKey)
+	local, err := a.readable(r, registry.Ref.InstanceKey)
 	if err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (a *API) localEntry(r *request, s *registrar.Service) consulview.Entry {
 			c.CheckID, c.Name, c.Notes = redact.Text(c.CheckID), redact.Text(c.Name), redact.Text(c.Notes)
 		}
 		switch limit := details.Checks[id].MaxOutput; {
-		case kind == discovery.CheckTTL && running.Check.Consul: // limited when it was reported
+		case kind == registry.CheckTTL && running.Check.Consul: // limited when it was reported
 		case s.Source != Source:
 			c.Output = "" // only the agent's administrator may see a command's output
 		case limit > 0:
@@ -82,7 +82,7 @@ func (a *API) localEntry(r *request, s *registrar.Service) consulview.Entry {
 		}
 		e.Checks = append(e.Checks, c)
 	}
-	if s.Status() == discovery.StatusDraining {
+	if s.Status() == registry.StatusDraining {
 		e.Checks = append(e.Checks, e.Maintenance(details.Maintenance))
 	}
 	return e
@@ -111,7 +111,7 @@ func (a *API) localService(r *request) error {
 	defer cancel()
 	for {
 		changed := a.registrations.nextChange()
-		found, err := a.readableOf(r, a.withID(r), discovery.Ref.InstanceKey)
+		found, err := a.readableOf(r, a.withID(r), registry.Ref.InstanceKey)
 		if err != nil {
 			return err
 		}
@@ -156,7 +156,7 @@ func worseOf(a, b string) string {
 
 // healthOf returns the health of those services that the caller may read.
 func (a *API) healthOf(r *request, services []registrar.Service) ([]localHealth, error) {
-	services, err := a.readableOf(r, services, discovery.Ref.InstanceKey, discovery.Ref.HealthKey)
+	services, err := a.readableOf(r, services, registry.Ref.InstanceKey, registry.Ref.HealthKey)
 	var shared []consulview.Check
 	if err == nil && len(services) > 0 {
 		shared, err = a.localNodeChecks(r)
@@ -167,7 +167,7 @@ func (a *API) healthOf(r *request, services []registrar.Service) ([]localHealth,
 		e.Checks = append(e.Checks, shared...)
 		h := localHealth{e.Status(), new(a.showLocal(e.Service)), append([]consulview.Check{}, e.Checks...)}
 		switch status := s.Status(); {
-		case status == discovery.StatusDraining, len(shared) > 0 && shared[0].CheckID == consulnode.Maintenance:
+		case status == registry.StatusDraining, len(shared) > 0 && shared[0].CheckID == consulnode.Maintenance:
 			h.AggregatedStatus = inMaintenance
 		case !status.Serving():
 			h.AggregatedStatus = consulview.Critical

@@ -10,11 +10,11 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/files/statefile"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 	"github.com/musterhq/muster/sdk"
@@ -30,7 +30,7 @@ func (a *API) maintenance(r *request) error {
 }
 
 func (a *API) setServiceMaintenance(r *request, id string, enable bool, reason string) (err error) {
-	reason = probe.Clip(reason, discovery.MaxText)
+	reason = probe.Clip(reason, registry.MaxText)
 	local := a.local(r)
 	k := slices.IndexFunc(local, func(s registrar.Service) bool { return consulview.ServiceID(&s.Instance) == id })
 
@@ -73,9 +73,9 @@ func (a *API) pause(r *request, s *registrar.Service, enable bool, reason string
 
 // A pausedService is a service of another source that a client has put in maintenance.
 type pausedService struct {
-	Ref    discovery.Ref `json:"ref"`
-	Source string        `json:"source"`
-	Reason string        `json:"reason"`
+	Ref    registry.Ref `json:"ref"`
+	Source string       `json:"source"`
+	Reason string       `json:"reason"`
 }
 
 // pausedServices keeps such services in a file and in the registrar.
@@ -96,7 +96,7 @@ func (p *pausedServices) load(cfg Config) error {
 
 func (p *pausedServices) apply(services map[string]pausedService) error {
 	p.services = services
-	reasons := map[discovery.Ref]string{}
+	reasons := map[registry.Ref]string{}
 	for _, s := range services {
 		reasons[s.Ref] = s.Reason
 	}

@@ -10,12 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/limit/fairshare"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 	"github.com/musterhq/muster/sdk"
@@ -76,7 +76,7 @@ func (a *API) members(r *request) error {
 				Name: n.Node, Addr: n.Address, Status: memberAlive, ProtocolMin: 1, ProtocolMax: 5, ProtocolCur: 2, DelegateMin: 2, DelegateMax: 5, DelegateCur: 4,
 				Tags: map[string]string{"build": apiVersion + ":muster", "dc": s.DC, "id": n.ID, "role": "node", "segment": "", "vsn": "2", "vsn_min": "2", "vsn_max": "3"},
 			}
-			if status != discovery.StatusPassing {
+			if status != registry.StatusPassing {
 				m.Status = memberFailed
 			}
 			members = append(members, m)
@@ -101,7 +101,7 @@ func (a *API) setMaintenance(r *request, enable bool) error {
 	node := a.storedNode()
 	ctx, cancel := context.WithTimeout(r.Context(), catalogWriteTimeout)
 	defer cancel()
-	if err := a.cfg.MayWrite(ctx, discovery.NodeOverrideKey(node)); err != nil {
+	if err := a.cfg.MayWrite(ctx, registry.NodeOverrideKey(node)); err != nil {
 		return a.nameGrants(err)
 	}
 	if err := a.takeOverOnNode(r, consuldef.KindMaintenance, ""); err != nil {
@@ -112,25 +112,25 @@ func (a *API) setMaintenance(r *request, enable bool) error {
 	if a.cfg.MaintenanceClient != nil {
 		client = a.cfg.MaintenanceClient(ctx)
 	}
-	got, err := client.Get(ctx, discovery.NodeOverrideKey(node))
+	got, err := client.Get(ctx, registry.NodeOverrideKey(node))
 	if err != nil {
 		return err
 	}
 	kv, _ := got.First()
-	old, _ := discovery.DecodeOverride(discovery.Ref{ID: node}, kv.Value)
-	rev, by := got.Header.Revision, probe.Clip(cmp.Or(fairshare.User(ctx), "Consul's API"), discovery.MaxText)
-	var set discovery.Decision
+	old, _ := registry.DecodeOverride(registry.Ref{ID: node}, kv.Value)
+	rev, by := got.Header.Revision, probe.Clip(cmp.Or(fairshare.User(ctx), "Consul's API"), registry.MaxText)
+	var set registry.Decision
 	switch drain, left := interruptedDrain(kv.Value); {
-	case enable == (old.Admin == discovery.AdminMaintenance):
+	case enable == (old.Admin == registry.AdminMaintenance):
 	case enable:
-		reason := probe.Clip(strings.ToValidUTF8(r.query.Get("reason"), ""), discovery.MaxText)
-		set, err = discovery.SetNodeOverride(ctx, client, node, maintenanceOver(old, by, reason), discovery.MaxOverride)
+		reason := probe.Clip(strings.ToValidUTF8(r.query.Get("reason"), ""), registry.MaxText)
+		set, err = registry.SetNodeOverride(ctx, client, node, maintenanceOver(old, by, reason), registry.MaxOverride)
 		rev = set.Rev
 	case left >= time.Second:
-		set, err = discovery.SetNodeOverride(ctx, client, node, drain, left)
+		set, err = registry.SetNodeOverride(ctx, client, node, drain, left)
 		rev = set.Rev
 	default:
-		rev, err = discovery.EndNodeOverride(ctx, client, node, by, "")
+		rev, err = registry.EndNodeOverride(ctx, client, node, by, "")
 	}
 	if err == nil {
 		a.awaitRevision(ctx, rev)
@@ -158,25 +158,26 @@ type drainMember struct {
 }
 
 // maintenanceOver returns the override for a maintenance that replaces old.
-func maintenanceOver(old discovery.Override, by, reason string) (o discovery.Override) {
-	if old.Admin == discovery.AdminDrain {
+func maintenanceOver(old registry.Override, by, reason string) (o registry.Override) {
+	if old.Admin == registry.AdminDrain {
 		data, _ := json.Marshal(drainMember{old.Encode()}) // Encode returns valid JSON
-		o, _ = discovery.DecodeOverride(discovery.Ref{}, data)
+		o, _ = registry.DecodeOverride(registry.Ref{}, data)
 	}
-	o.Admin, o.By, o.Reason = discovery.AdminMaintenance, by, reason
+	o.Admin, o.By, o.Reason = registry.AdminMaintenance, by, reason
 	return o
 }
 
 // interruptedDrain returns the drain that a stored maintenance has replaced, and the time until that
 // drain ends. The time is not positive if there is no such drain.
-func interruptedDrain(stored []byte) (discovery.Override, time.Duration) {
+func interruptedDrain(stored []byte) (registry.Override, time.Duration) {
 	var m drainMember
 	if json.Unmarshal(stored, &m) == nil {
-		if drain, err := discovery.DecodeOverride(discovery.Ref{}, m.Drain); err == nil && drain.Admin == discovery.AdminDrain {
-			return drain, min(time.Until(time.Unix(drain.UntilUnix, 0)), discovery.MaxOverride)
+		if drain, err := registry.DecodeOverride(registry.Ref{},
+			m.Drain); err == nil && drain.Admin == registry.AdminDrain {
+			return drain, min(time.Until(time.Unix(drain.UntilUnix, 0)), registry.MaxOverride)
 		}
 	}
-	return discovery.Override{}, 0
+	return registry.Override{}, 0
 }
 
 // localMaintenance returns the reason for the maintenance of this agent's node, and reports whether

@@ -11,15 +11,15 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/files/statefile"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/limit/fairshare"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/aliases"
@@ -219,7 +219,7 @@ func (a *API) namesNodeCheck(r *request) (bool, error) {
 }
 
 // reportNodeCheck is like report. It reports whether the request refers to a node check.
-func (a *API) reportNodeCheck(r *request, status discovery.Status, output string) (handled bool, err error) {
+func (a *API) reportNodeCheck(r *request, status registry.Status, output string) (handled bool, err error) {
 	if handled, err = a.namesNodeCheck(r); !handled || err != nil {
 		return handled, err
 	}
@@ -272,7 +272,7 @@ func (a *API) awaitNodeCheck(ctx context.Context, id string) {
 
 func (a *API) showsNodeCheck(snap *catalog.Snapshot, id string) bool {
 	want, runs := a.runningNodeCheck(id)
-	probing := runs && want.Kind != discovery.CheckTTL
+	probing := runs && want.Kind != registry.CheckTTL
 	if h, recorded := snap.Host(a.storedNode()); recorded {
 		checks := consulnode.Details(h).Checks
 		k := slices.IndexFunc(checks, func(c hostrecord.Check) bool { return c.ID == id })
@@ -282,7 +282,7 @@ func (a *API) showsNodeCheck(snap *catalog.Snapshot, id string) bool {
 		}
 	}
 	for _, i := range consulnode.Instances(snap, a.storedNode()) {
-		var status discovery.Status
+		var status registry.Status
 		if i.Health != nil {
 			status = i.Health.Checks[hostrecord.NodeCheckPrefix+id]
 		}
@@ -309,7 +309,8 @@ func (a *API) localNodeChecks(r *request) (checks []consulview.Check, err error)
 			ID: c.ID, Name: redact.Text(c.Name), Notes: redact.Text(c.Notes), Type: hostrecord.CheckType(c.Kind.String()),
 			Status: strings.ToLower(c.State.Status.String()),
 		}
-		if c.Source == Source || c.Kind == discovery.CheckTTL { // only the agent's administrator may see a command's output
+		if c.Source == Source ||
+			c.Kind == registry.CheckTTL { // only the agent's administrator may see a command's output
 			shown.Output = c.State.Output
 		}
 		checks = append(checks, consulview.NodeCheck(a.nodeName(), shown))

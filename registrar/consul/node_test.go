@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar"
@@ -34,14 +34,14 @@ func inBothScopes(t *testing.T, test func(*rig)) {
 }
 
 // storedStatus returns the status that any reader derives from the stored keys of an instance.
-func (r *rig) storedStatus(svc, id string) discovery.Status {
+func (r *rig) storedStatus(svc, id string) registry.Status {
 	r.Helper()
-	ref := discovery.Ref{NS: "default", Svc: svc, ID: id}
-	rec := must.Get(discovery.NewRegistry(discovery.RegistryConfig{Store: r.direct}).Fetch(r.Context(), ref))[ref]
+	ref := registry.Ref{NS: "default", Svc: svc, ID: id}
+	rec := must.Get(registry.New(registry.Config{Store: r.direct}).Fetch(r.Context(), ref))[ref]
 	if rec.Rev == 0 {
 		r.Fatalf("%s is not stored", ref)
 	}
-	return discovery.Effective(&rec.Instance, rec.Health, nil, false)
+	return registry.Effective(&rec.Instance, rec.Health, nil, false)
 }
 
 func (r *rig) storeRevision() int64 { return must.Get(r.direct.Get(r.Context(), "a")).Header.Revision }
@@ -146,8 +146,8 @@ func TestNodeMaintenanceIsTheHostsMaintenance(t *testing.T) {
 		r.do("PUT agent/check/deregister/_node_maintenance").is(200)
 		r.do("GET health/service/web?passing").is(200, `"ID":"web"`, "!maintenance")
 
-		must.Get(discovery.SetNodeOverride(
-			r.Context(), r.direct, "h1", discovery.Override{Admin: discovery.AdminDrain}, time.Hour,
+		must.Get(registry.SetNodeOverride(
+			r.Context(), r.direct, "h1", registry.Override{Admin: registry.AdminDrain}, time.Hour,
 		))
 		r.do("PUT agent/maintenance?enable=false").is(200)
 		r.do("GET health/service/web?passing").is(200, "=[]") // the operator's drain goes on
@@ -162,7 +162,7 @@ func TestNodeMaintenanceIsTheHostsMaintenance(t *testing.T) {
 		r.pass(31 * time.Minute)
 		r.do("PUT agent/maintenance?enable=false").is(200)
 		r.do("GET agent/checks").is(200, "!_node_maintenance")
-		if left := must.Get(r.direct.Get(r.Context(), discovery.NodeOverrideKey("h1"))).KVs; len(left) > 0 {
+		if left := must.Get(r.direct.Get(r.Context(), registry.NodeOverrideKey("h1"))).KVs; len(left) > 0 {
 			r.Errorf("the override remains: %s", left[0].Value)
 		}
 	})
@@ -180,7 +180,7 @@ func TestDeregisteringItsCheckEndsAServicesMaintenance(t *testing.T) {
 
 func TestNodeDetailsReachEveryRoute(t *testing.T) {
 	inBothScopes(t, func(r *rig) {
-		label := discovery.Label("Web1.example.com")
+		label := registry.Label("Web1.example.com")
 		record := func(rack string) {
 			d := &hostrecord.Details{Name: "Web1.example.com", Meta: map[string]string{"rack": rack}, Checks: []hostrecord.Check{{ID: "disk", Status: "warning"}}}
 			r.write("key node/" + label + " " + string(hostrecord.Encode(hostrecord.Address{Addr: "10.0.0.2", Details: d})))
@@ -207,7 +207,7 @@ func TestNodeDetailsReachEveryRoute(t *testing.T) {
 func TestExternalServicesAreStoredWithoutALease(t *testing.T) {
 	inBothScopes(t, func(r *rig) {
 		const register, deregister = `PUT catalog/register {"Node":"Ext.1",`, `PUT catalog/deregister {"Node":"ext.1"`
-		id := discovery.LocalID(discovery.Label("ext.1"), "pg")
+		id := registry.LocalID(registry.Label("ext.1"), "pg")
 		full := register + `"Address":"db.example.org","NodeMeta":{"external-node":"true"},"Service":{"ID":"pg","Service":"db","Port":5432,"Tags":["a"],` +
 			`"Proxy":{"MeshGateway":{},"Expose":{}},"CreateIndex":7},"Check":{"Name":"Ping","ServiceID":"pg","Status":"passing","Output":"fine","Definition":{"TCP":"a:1"}}}`
 		r.do(full).is(200, "=true")
@@ -225,10 +225,10 @@ func TestExternalServicesAreStoredWithoutALease(t *testing.T) {
 		if body := r.do("GET health/node/ext.1").Body.String(); strings.Index(body, `"Ping"`) > strings.Index(body, `"up"`) {
 			r.Errorf("the checks are not sorted by ID: %s", body)
 		}
-		if status := r.storedStatus("db", id); status != discovery.StatusCritical {
+		if status := r.storedStatus("db", id); status != registry.StatusCritical {
 			r.Errorf("with a critical node check, the service is %v", status)
 		}
-		snap := must.Get(r.cfg.Catalog.Require(r.Context(), catalog.NodeTopic("", discovery.Label("ext.1"))))
+		snap := must.Get(r.cfg.Catalog.Require(r.Context(), catalog.NodeTopic("", registry.Label("ext.1"))))
 		for check, want := range map[string]string{"up": "CRITICAL true", "Ping": "PASSING true", "serfHealth": "CRITICAL false", "service": "CRITICAL false"} {
 			if status, exists := consulnode.CheckStatus(snap, "Ext.1", check); fmt.Sprint(status, exists) != want {
 				r.Errorf("check %s: got %v %v, want %s", check, status, exists, want)
@@ -244,7 +244,7 @@ func TestExternalServicesAreStoredWithoutALease(t *testing.T) {
 		r.do("GET catalog/node/ext.1").is(200, `"api":`, "!pg", "!lan_ipv4")
 		r.do(deregister+"}").is(200, "=true")
 		r.do(deregister+"}").is(200, "=true")
-		if left := must.Get(r.direct.Get(r.Context(), discovery.Prefix, sdk.WithPrefix())).KVs; len(left) > 0 {
+		if left := must.Get(r.direct.Get(r.Context(), registry.Prefix, sdk.WithPrefix())).KVs; len(left) > 0 {
 			r.Errorf("keys remain: %v", left)
 		}
 	})

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 	"github.com/musterhq/muster/sdk"
@@ -62,7 +62,7 @@ func (s selection) reselect() catalog.Site {
 		return site
 	}
 	dependsOnOthers := func(i *catalog.InstanceView) bool {
-		return i.Suspect || i.Status == discovery.StatusSuspect || i.Serving != i.Status.Serving()
+		return i.Suspect || i.Status == registry.StatusSuspect || i.Serving != i.Status.Serving()
 	}
 	if site.Service == nil {
 		return site

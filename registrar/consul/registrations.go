@@ -14,9 +14,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/files/statefile"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 	"github.com/musterhq/muster/registrar/internal/consulview"
@@ -90,7 +90,7 @@ func (g *registrations) nextChange() <-chan struct{} {
 // unrestored is a saved registration that is not valid at present.
 type unrestored struct {
 	registration *registration
-	ref          discovery.Ref
+	ref          registry.Ref
 	err          error
 }
 

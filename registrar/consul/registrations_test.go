@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
@@ -228,7 +228,7 @@ func TestLocalListsFailWhenPermissionsCannotBeChecked(t *testing.T) {
 		r.register("web", "")
 		for _, onWholePrefix := range []error{sdk.ErrUnavailable, sdk.ErrPermissionDenied} {
 			r.cfg.MayRead = func(_ context.Context, key string) error {
-				if key == discovery.Prefix {
+				if key == registry.Prefix {
 					return onWholePrefix
 				}
 				return sdk.ErrUnavailable

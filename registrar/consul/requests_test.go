@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
@@ -25,7 +25,7 @@ import (
 
 func TestErrorsHaveTheStatusesThatClientsExpect(t *testing.T) {
 	for err, want := range map[error]int{
-		sdk.ErrUnauthenticated: 403, sdk.ErrPermissionDenied: 403, discovery.ErrInvalid: 400, registrar.ErrConfig: 400,
+		sdk.ErrUnauthenticated: 403, sdk.ErrPermissionDenied: 403, registry.ErrInvalid: 400, registrar.ErrConfig: 400,
 		sdk.ErrTooManyRequests: 429, sdk.ErrUnavailable: 500, sdk.ErrNoSpace: 500, statusError(418, "own"): 418,
 	} {
 		if got, text := describe(fmt.Errorf("call: %w", err)); got != want || text == "" {

@@ -14,9 +14,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/followtest"
 	"github.com/musterhq/muster/internal/testutil/golden"
@@ -116,7 +116,9 @@ func (r *rig) start() {
 	}
 	r.cfg.Registrar = must.Get(registrar.Open(r.Context(), registrar.Config{
 		Node: registrar.NodeConfig{Name: "h1", Addr: "127.0.0.1"}, Lease: registrar.LeaseConfig{File: filepath.Join(r.dir, "lease")},
-	}, registrar.Options{Store: registrar.NewStore(r.cfg.Client), Probe: func(_ context.Context, c discovery.Check) probe.Result {
+	}, registrar.Options{Store: registrar.NewStore(r.cfg.Client), Probe: func(
+		_ context.Context, c registry.Check,
+	) probe.Result {
 		r.Errorf("%s would have been probed", c.Target)
 		return probe.Result{}
 	}}))

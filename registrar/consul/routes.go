@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 type handler func(*API, *request) error
@@ -64,9 +64,9 @@ func routes() []route {
 		{method: put, path: "agent/check/register", serve: (*API).registerCheck},
 		{method: put, path: "agent/check/deregister/", serve: (*API).deregisterCheck, alsoGET: true},
 		{method: put, path: "agent/check/update/", serve: (*API).updateCheck},
-		{method: put, path: "agent/check/pass/", serve: reporter(discovery.StatusPassing), alsoGET: true},
-		{method: put, path: "agent/check/warn/", serve: reporter(discovery.StatusWarning), alsoGET: true},
-		{method: put, path: "agent/check/fail/", serve: reporter(discovery.StatusCritical), alsoGET: true},
+		{method: put, path: "agent/check/pass/", serve: reporter(registry.StatusPassing), alsoGET: true},
+		{method: put, path: "agent/check/warn/", serve: reporter(registry.StatusWarning), alsoGET: true},
+		{method: put, path: "agent/check/fail/", serve: reporter(registry.StatusCritical), alsoGET: true},
 	}
 }
 

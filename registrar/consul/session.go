@@ -8,12 +8,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/limit/fairshare"
 	"github.com/musterhq/muster/internal/protocol/relaylimit"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -43,7 +43,7 @@ type sessionListing struct {
 
 // checkSessionScope refuses a request for the sessions of another data centre or namespace.
 func (a *API) checkSessionScope(r *request) error {
-	if r.namespace() != discovery.DefaultNamespace {
+	if r.namespace() != registry.DefaultNamespace {
 		return badRequest("namespaces are not supported for sessions")
 	}
 	return a.requireLocal(r, "sessions")

@@ -10,10 +10,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/sdk"
 )
@@ -167,7 +167,7 @@ func (a *API) bindSession(ctx context.Context, s *consulstate.Session, own strin
 	s.Host = consulnode.Label(s.Node)
 	isOwn := s.Host == consulnode.Label(own)
 	if !isOwn {
-		if err := a.cfg.MayRead(ctx, discovery.Prefix); err != nil {
+		if err := a.cfg.MayRead(ctx, registry.Prefix); err != nil {
 			return err
 		}
 	}
@@ -211,7 +211,7 @@ func verifyChecks(snap *catalog.Snapshot, s *consulstate.Session, isOwn bool) er
 			return refuseSession("Missing check '%s' registration: this agent has no host record; see `muster agent status`", id)
 		case !exists:
 			return refuseSession("Missing check '%s' registration", id)
-		case status == discovery.StatusCritical:
+		case status == registry.StatusCritical:
 			return refuseSession("Check '%s' is in critical state", id)
 		}
 	}

@@ -8,12 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/limit/fairshare"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
@@ -135,19 +135,21 @@ func TestInvalidSessionsAreRefused(t *testing.T) {
 func TestProvisionalFailureRefusesNewSessions(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		const body = `{"Node":"h2","Checks":["service:w"]}`
-		in := discovery.Instance{NS: "default", Svc: "w", ID: "w", Node: "h2"}
+		in := registry.Instance{NS: "default", Svc: "w", ID: "w", Node: "h2"}
 		in.Normalize()
-		report := func(status discovery.Status, provisional ...string) {
-			health := discovery.Health{Status: status, Checks: map[string]discovery.Status{"service": status}, Provisional: provisional}
+		report := func(status registry.Status, provisional ...string) {
+			health := registry.Health{
+				Status: status, Checks: map[string]registry.Status{"service": status}, Provisional: provisional,
+			}
 			must.Get(r.direct.Put(r.Context(), in.Ref().InstanceKey(), in.Encode()))
 			must.Get(r.direct.Put(r.Context(), in.Ref().HealthKey(), health.Encode()))
 			r.pass(time.Second)
 		}
-		for _, in.State = range []discovery.State{discovery.StateStarting, discovery.StateUp} {
-			report(discovery.StatusCritical, "service")
+		for _, in.State = range []registry.State{registry.StateStarting, registry.StateUp} {
+			report(registry.StatusCritical, "service")
 			r.do("PUT session/create "+body).is(500, "Check 'service:w' is in critical state")
 		}
-		report(discovery.StatusPassing)
+		report(registry.StatusPassing)
 		r.createSession(body)
 	})
 }

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // maxTxnOps is Consul's limit for the operations of a transaction.
@@ -40,7 +40,7 @@ func parseTxn(body []byte) ([]keyOp, error) {
 		case element.Node != nil || element.Service != nil || element.Check != nil:
 			return nil, statusError(http.StatusNotImplemented, "transactions support only KV operations: use /v1/catalog/register for nodes, services and checks")
 		case op == nil:
-		case op.Namespace != "" && !strings.EqualFold(op.Namespace, discovery.DefaultNamespace):
+		case op.Namespace != "" && !strings.EqualFold(op.Namespace, registry.DefaultNamespace):
 			return nil, errKeyNamespace
 		case op.Partition != "" && op.Partition != "default":
 			return nil, badRequest("partitions are not supported: use a key prefix instead")

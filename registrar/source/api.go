@@ -12,10 +12,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/files/statefile"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 )
 
@@ -54,7 +54,7 @@ type entry struct {
 	body    string
 	user    string // the user who registered the service
 	service registrar.ServiceConfig
-	ref     discovery.Ref
+	ref     registry.Ref
 }
 
 // unrestored is a saved registration that is not valid at present.

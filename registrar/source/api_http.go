@@ -11,11 +11,11 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/client/httpstatus"
 	"github.com/musterhq/muster/internal/limit/fairshare"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/aliases"
 	"github.com/musterhq/muster/sdk"
@@ -82,7 +82,7 @@ var statuses = []httpstatus.Rule{
 	{Err: probe.ErrNotTTL, Status: http.StatusConflict},
 	{Err: probe.ErrNoCheck, Status: http.StatusNotFound},
 	{Err: registrar.ErrConfig, Status: http.StatusBadRequest},
-	{Err: discovery.ErrInvalid, Status: http.StatusBadRequest},
+	{Err: registry.ErrInvalid, Status: http.StatusBadRequest},
 	// These writes are idempotent, and released clients retry on 503 but not on 504.
 	{Err: sdk.ErrUnknownOutcome, Status: http.StatusServiceUnavailable},
 }
@@ -111,7 +111,7 @@ type checkUpdate struct {
 func localID(s registrar.Service) string { return cmp.Or(s.Instance.OriginalID, s.Instance.ID) }
 
 func (a *API) list(q *http.Request, _ []byte) (any, error) {
-	if err := a.cfg.MayRead(q.Context(), discovery.Prefix); err != nil {
+	if err := a.cfg.MayRead(q.Context(), registry.Prefix); err != nil {
 		return nil, err
 	}
 	all := []serviceInfo{}
@@ -127,7 +127,7 @@ func (a *API) list(q *http.Request, _ []byte) (any, error) {
 
 // permit checks that the caller could write the instance directly to the store, with the caller's
 // own permissions.
-func (a *API) permit(q *http.Request, ref discovery.Ref) error {
+func (a *API) permit(q *http.Request, ref registry.Ref) error {
 	if err := a.cfg.MayWrite(q.Context(), ref.InstanceKey()); err != nil {
 		return err
 	}
@@ -179,7 +179,8 @@ func (a *API) claim(q *http.Request, e *entry) error {
 // notFound returns a 404 error. If the caller's credentials are rejected, it returns that error
 // instead.
 func (a *API) notFound(q *http.Request, format, id string) error {
-	if err := a.cfg.MayRead(q.Context(), discovery.Prefix); errors.Is(err, sdk.ErrUnauthenticated) || errors.Is(err, sdk.ErrTooManyRequests) {
+	if err := a.cfg.MayRead(q.Context(), registry.Prefix); errors.Is(err, sdk.ErrUnauthenticated) ||
+		errors.Is(err, sdk.ErrTooManyRequests) {
 		return err
 	}
 	return httpx.Errorf(http.StatusNotFound, format, id)
@@ -230,8 +231,9 @@ func (a *API) replace(q *http.Request, e *entry) error {
 func (a *API) report(q *http.Request, body []byte) (any, error) {
 	var update checkUpdate
 	err := httpx.DecodeJSON(body, &update)
-	status, known := map[string]discovery.Status{
-		"": discovery.StatusPassing, "passing": discovery.StatusPassing, "warning": discovery.StatusWarning, "critical": discovery.StatusCritical,
+	status, known := map[string]registry.Status{
+		"": registry.StatusPassing, "passing": registry.StatusPassing,
+		"warning": registry.StatusWarning, "critical": registry.StatusCritical,
 	}[strings.ToLower(update.Status)]
 	if !known || err != nil && len(body) > 0 {
 		return nil, httpx.Errorf(http.StatusBadRequest, `send an empty body to mark the check as passing, or send {"status": "passing|warning|critical", "output": "…"}`)

@@ -15,10 +15,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/files/statefile"
 	"github.com/musterhq/muster/internal/process/trustedexec"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 )
@@ -110,7 +110,7 @@ func (d *Dir) conflictStamp() string {
 	if len(awaited) == 0 {
 		return ""
 	}
-	var refs []discovery.Ref
+	var refs []registry.Ref
 	for _, s := range d.reg.Services() {
 		if _, ok := awaited[s.Instance.Source]; ok {
 			refs = append(refs, s.Instance.Ref())
@@ -351,7 +351,7 @@ func (d *Dir) vetFile(path string, read trustedexec.File) (serviceFile, error) {
 
 // sourceOf returns the source that defines an instance, or "" if the registrar's configuration
 // defines it.
-func (d *Dir) sourceOf(ref discovery.Ref) string {
+func (d *Dir) sourceOf(ref registry.Ref) string {
 	for _, s := range d.reg.Services() {
 		if s.Instance.Ref() == ref {
 			return s.Instance.Source

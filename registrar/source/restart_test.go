@@ -13,8 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar"
@@ -50,8 +50,8 @@ func (h *host) restart() {
 	var err error
 	h.reg, err = registrar.Open(h.Context(), registrar.Config{Node: registrar.NodeConfig{Name: "h1", Addr: h.addr}}, registrar.Options{
 		Store: registrar.NewStore(h.client),
-		Probe: func(context.Context, discovery.Check) probe.Result {
-			return probe.Result{Status: discovery.StatusCritical}
+		Probe: func(context.Context, registry.Check) probe.Result {
+			return probe.Result{Status: registry.StatusCritical}
 		},
 	})
 	must.Do(h, err)
@@ -228,7 +228,7 @@ func TestInvalidCheckKeepsTheLastGoodVersion(t *testing.T) {
 
 func TestCheckHoldsBackAServiceOfAnotherSource(t *testing.T) {
 	onHost(t, func(h *host) {
-		want := func(registered string, status discovery.Status) {
+		want := func(registered string, status registry.Status) {
 			h.Helper()
 			<-time.After(time.Second)
 			if s := h.reg.Status(); fmt.Sprint(s.Registered) != registered || h.reg.Services()[1].Status() != status || s.Ready != status.Serving() {
@@ -238,9 +238,9 @@ func TestCheckHoldsBackAServiceOfAnotherSource(t *testing.T) {
 		h.write("c.json", `{"check": {"name": "up", "service_id": "web", "ttl": "5s"}}`)
 		h.request(200, "PUT", "db", `{"ports": {"http": 1}}`)
 		h.request(200, "PUT", "web", `{"ports": {"http": 2}}`)
-		want("[default/db/h1-db]", discovery.StatusCritical)
+		want("[default/db/h1-db]", registry.StatusCritical)
 		h.write("c.json", "")
-		want("[default/db/h1-db default/web/h1-web]", discovery.StatusPassing)
+		want("[default/db/h1-db default/web/h1-web]", registry.StatusPassing)
 	})
 }
 

@@ -9,9 +9,9 @@ import (
 
 	"go.etcd.io/etcd/api/v3/authpb"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/golden"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
@@ -81,7 +81,7 @@ func TestALiteralKeyComesBeforeConsulsSpelling(t *testing.T) {
 func TestOneReadableSpellingOfAKeyIsEnough(t *testing.T) {
 	inBubble(t, "", func(r *rig) {
 		r.client = r.member.EnableAuth(r.T, "agent")
-		for _, prefix := range []string{discovery.Prefix, "app/", "/etcd/"} {
+		for _, prefix := range []string{registry.Prefix, "app/", "/etcd/"} {
 			membertest.Grant(r.T, r.client, "agent", authpb.Permission_READ, prefix)
 		}
 		r.reader = r.member.Login(r.T, "agent")
@@ -116,7 +116,8 @@ func TestQueriesAreReadAsInConsulTemplate(t *testing.T) {
 			`inst web/a 10.0.0.1:80 node=a1 tags=z,1.2 {"meta":{"rack":"r 1","n":"7"}}`,
 			`inst web/b 10.0.0.2:81 node=h1`,
 			`inst api/c 10.0.0.1:80 node=a1`,
-			`key node/` + discovery.Label("db.example.org") + ` {"v":1,"addr":"10.0.0.9","details":{"name":"db.example.org"}}`,
+			`key node/` + registry.Label("db.example.org") +
+				` {"v":1,"addr":"10.0.0.9","details":{"name":"db.example.org"}}`,
 		} {
 			golden.Write(r.T, r.client, step)
 		}

@@ -14,7 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/node/restore"
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
@@ -46,7 +46,7 @@ func TestWaitCountsEveryChangeOfAKey(t *testing.T) {
 func TestAForbiddenKeyStopsNeitherServicesNorOtherFiles(t *testing.T) {
 	inBubble(t, `{{keyOrDefault "app/a" "default"}}`+listWeb, func(r *rig) {
 		r.client = r.member.EnableAuth(r.T, "agent")
-		membertest.Grant(r.T, r.client, "agent", authpb.Permission_READ, discovery.Prefix)
+		membertest.Grant(r.T, r.client, "agent", authpb.Permission_READ, registry.Prefix)
 		r.reader = r.member.Login(r.T, "agent")
 		r.openCatalog()
 		r.put("app/a", "1")

@@ -8,7 +8,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 	"github.com/musterhq/muster/sdk"
 )
@@ -29,7 +29,7 @@ func (p *pass) consulKey(name string) (string, error) {
 	switch {
 	case err != nil:
 		return "", err
-	case ns != discovery.DefaultNamespace:
+	case ns != registry.DefaultNamespace:
 		return "", fmt.Errorf("%q selects a namespace, but keys have no namespaces: remove the parameter ns", name)
 	case m[3] != "" && !strings.EqualFold(m[3], local):
 		return "", fmt.Errorf("%q selects another data centre, whose keys cannot be read: copy the key to this cluster, "+

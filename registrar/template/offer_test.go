@@ -16,8 +16,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/authpb"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/client/rollout"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
 )
@@ -266,7 +266,7 @@ func TestOnlyARunningTemplateWithConfigIsAReader(t *testing.T) {
 func TestASettingFollowsItsKeyWithoutRightsToOffers(t *testing.T) {
 	withSetting(t, readA, func(r *rig) {
 		r.client = r.member.EnableAuth(r.T, "agent")
-		membertest.Grant(r.T, r.client, "agent", authpb.Permission_READ, discovery.Prefix, "a")
+		membertest.Grant(r.T, r.client, "agent", authpb.Permission_READ, registry.Prefix, "a")
 		r.reader = r.member.Login(r.T, "agent")
 		r.openCatalog()
 		r.start()

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 )
 
@@ -68,7 +68,7 @@ func parseParameters(text string) (ns string, err error) {
 			return "", fmt.Errorf("the parameter %q is not supported: use only ns, and select another cluster with @DC", name)
 		}
 	}
-	return cmp.Or(ns, discovery.DefaultNamespace), nil
+	return cmp.Or(ns, registry.DefaultNamespace), nil
 }
 
 func (q *query) wants(status string) bool {
@@ -81,14 +81,14 @@ func (q *query) failsOver() bool {
 	return q.dc == "" && !slices.ContainsFunc(q.statuses, func(s string) bool { return s != consulview.Passing && s != consulview.Warning })
 }
 
-func (q *query) tagged(in *discovery.Instance) bool {
+func (q *query) tagged(in *registry.Instance) bool {
 	return q.tag == "" || consulview.HasTag(in.Tags, q.tag)
 }
 
 // distance is 0 for the node that the query wants first, and 1 for all others. Muster does not
 // measure the distances between nodes.
 func (q *query) distance(node string) int {
-	if q.near != "" && discovery.Label(node) == discovery.Label(q.near) {
+	if q.near != "" && registry.Label(node) == registry.Label(q.near) {
 		return 0
 	}
 	return 1

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 )
@@ -51,11 +51,12 @@ func TestAnInstanceAddsNoLineAndTakesNoOtherName(t *testing.T) {
 	const fields = `{{range service "web"}}{{.ID}} {{.Name}} {{.Node}} {{.Address}} {{.Tags}} {{.Version}} {{.Ports}} {{.NodeMeta}} {{.ServiceMeta}}` +
 		`{{.NodeTaggedAddresses.wan}};{{end}}{{range services}}{{.Name}} {{.Tags}};{{end}}`
 	inBubble(t, fields, func(r *rig) {
-		for _, in := range []discovery.Instance{
-			{ID: "web1", Node: "h1", OriginalName: "db", Endpoints: []discovery.Endpoint{{Addr: "10.0.0.7", Port: 80}}},
+		for _, in := range []registry.Instance{
+			{ID: "web1", Node: "h1", OriginalName: "db", Endpoints: []registry.Endpoint{{Addr: "10.0.0.7", Port: 80}}},
 			{
-				ID: "web2", OriginalID: "a\nb", Node: "n\n", Tags: []string{"t\r"}, Version: "v\u2028", Locality: discovery.Locality{Zone: "z\n"},
-				Endpoints: []discovery.Endpoint{{Name: "p\n", Addr: "a\n", Port: 80}},
+				ID: "web2", OriginalID: "a\nb", Node: "n\n", Tags: []string{"t\r"},
+				Version: "v\u2028", Locality: registry.Locality{Zone: "z\n"},
+				Endpoints: []registry.Endpoint{{Name: "p\n", Addr: "a\n", Port: 80}},
 				Meta:      map[string]string{"k\n": "v"}, TaggedAddrs: map[string]string{"wan": "w\n"},
 			},
 		} {

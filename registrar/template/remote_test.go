@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/golden"
 	"github.com/musterhq/muster/internal/testutil/must"
@@ -30,8 +30,9 @@ func (r *rig) heard(ago time.Duration) {
 }
 
 func (r *rig) registerFar(id string) {
-	key, value := registrytest.Registered(discovery.Instance{
-		NS: "default", Svc: "web", ID: id, Node: "e1", Endpoints: []discovery.Endpoint{{Name: "http", Addr: "10.2.0.7", Port: 80}},
+	key, value := registrytest.Registered(registry.Instance{
+		NS: "default", Svc: "web", ID: id, Node: "e1",
+		Endpoints: []registry.Endpoint{{Name: "http", Addr: "10.2.0.7", Port: 80}},
 	})
 	r.put(linkstate.Key("eu", key), string(value))
 }
@@ -114,9 +115,9 @@ func TestFailoverIsFollowedOnRequest(t *testing.T) {
 	const text = `[{{range service "web"}}{{.ID}}{{.DC}}{{end}}][{{range service "web|any"}}{{.ID}}{{end}}][{{range service "web@us"}}{{.ID}}{{end}}]`
 	inBubble(t, text, func(r *rig) {
 		r.link()
-		policy := discovery.Service{NS: "default", Name: "web", Failover: []string{"eu"}}
-		r.put(discovery.ServiceKey("default", "web"), string(policy.Encode()))
-		r.register("web1", 0, discovery.StateDraining)
+		policy := registry.Service{NS: "default", Name: "web", Failover: []string{"eu"}}
+		r.put(registry.ServiceKey("default", "web"), string(policy.Encode()))
+		r.register("web1", 0, registry.StateDraining)
 		r.start()
 		r.expect("[][web1][]", "current")
 		r.file.Failover = true
@@ -124,7 +125,7 @@ func TestFailoverIsFollowedOnRequest(t *testing.T) {
 		r.expect("[web9eu][web1][]", "current")
 		r.register("web1", 0, up)
 		r.expect("[web1][web1][web1]", "current")
-		r.register("web1", 0, discovery.StateDraining)
+		r.register("web1", 0, registry.StateDraining)
 		r.heard(time.Minute)
 		r.expect("[web9eu][web1][]", "stale: the replica of data centre eu is stale")
 
@@ -146,8 +147,8 @@ func TestFailoverSkipsASiteWithoutTheRequestedStatus(t *testing.T) {
 	const text = listWeb + `[{{range service "web|passing,warning"}}{{.ID}}{{end}}]`
 	inBubble(t, text, func(r *rig) {
 		r.link()
-		policy := discovery.Service{NS: "default", Name: "web", Failover: []string{"eu"}}
-		r.put(discovery.ServiceKey("default", "web"), string(policy.Encode()))
+		policy := registry.Service{NS: "default", Name: "web", Failover: []string{"eu"}}
+		r.put(registry.ServiceKey("default", "web"), string(policy.Encode()))
 		r.register("web1", 0, up)
 		r.file.Failover = true
 		r.start()
@@ -163,11 +164,11 @@ func TestInstancesOfAnEndedFailoverAreNotKept(t *testing.T) {
 	inBubble(t, listWeb, func(r *rig) {
 		r.link()
 		failOver := func(dcs ...string) {
-			policy := discovery.Service{NS: "default", Name: "web", Failover: dcs}
-			r.put(discovery.ServiceKey("default", "web"), string(policy.Encode()))
+			policy := registry.Service{NS: "default", Name: "web", Failover: dcs}
+			r.put(registry.ServiceKey("default", "web"), string(policy.Encode()))
 		}
 		failOver("eu")
-		r.register("web1", 0, discovery.StateDraining)
+		r.register("web1", 0, registry.StateDraining)
 		r.file.Failover = true
 		r.start()
 		r.expect("[web9]", "current")

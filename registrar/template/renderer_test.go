@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/followtest"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
@@ -87,13 +87,14 @@ func (r *rig) put(key, value string) int64 {
 	return must.Get(r.client.Put(r.Context(), key, []byte(value))).Header.Revision
 }
 
-func refOf(id string) discovery.Ref { return discovery.Ref{NS: "default", Svc: id[:len(id)-1], ID: id} }
+func refOf(id string) registry.Ref { return registry.Ref{NS: "default", Svc: id[:len(id)-1], ID: id} }
 
 // register stores an instance. The service's name is derived from the ID: "web1" belongs to the
 // service "web".
-func (r *rig) register(id string, lease int64, state discovery.State, tags ...string) {
-	key, value := registrytest.Registered(discovery.Instance{
-		NS: "default", Svc: refOf(id).Svc, ID: id, Node: "h1", State: state, Tags: tags, Endpoints: []discovery.Endpoint{{Name: "http", Addr: "10.0.0.7", Port: 80}},
+func (r *rig) register(id string, lease int64, state registry.State, tags ...string) {
+	key, value := registrytest.Registered(registry.Instance{
+		NS: "default", Svc: refOf(id).Svc, ID: id, Node: "h1", State: state, Tags: tags,
+		Endpoints: []registry.Endpoint{{Name: "http", Addr: "10.0.0.7", Port: 80}},
 	})
 	must.Get(r.client.Put(r.Context(), key, value, sdk.WithLease(lease)))
 }
@@ -116,7 +117,7 @@ func (r *rig) expect(content, status string) {
 }
 
 const (
-	up      = discovery.StateUp
+	up      = registry.StateUp
 	listWeb = `[{{range service "web"}}{{.ID}}{{end}}]`
 )
 
@@ -135,7 +136,7 @@ func TestExpiredInstancesAreKeptWhileFileIsUpdated(t *testing.T) {
 		r.start()
 		r.deregister("db2")
 		r.expect("web[web1web2]", "kept: all instances of web expired")
-		r.register("web3", 0, discovery.StateStarting)
+		r.register("web3", 0, registry.StateStarting)
 		r.expect("web[web1web2]", "kept")
 		r.register("web3", 0, up)
 		r.expect("web[web3]", "current")
@@ -148,10 +149,12 @@ func TestOnlyDeliberateRemovalEmptiesAList(t *testing.T) {
 		content, status string
 	}{
 		"deregistered": {func(r *rig, _ int64) { r.deregister("web1") }, "[]", "current"},
-		"drained":      {func(r *rig, l int64) { r.register("web1", l, discovery.StateDraining, "v2") }, "[]", "current"},
-		"retagged":     {func(r *rig, l int64) { r.register("web1", l, up, "v3") }, "[]", "current"},
+		"drained": {func(r *rig, l int64) {
+			r.register("web1", l, registry.StateDraining, "v2")
+		}, "[]", "current"},
+		"retagged": {func(r *rig, l int64) { r.register("web1", l, up, "v3") }, "[]", "current"},
 		"shut down": {func(r *rig, l int64) {
-			r.register("web1", l, discovery.StateDraining, "v2")
+			r.register("web1", l, registry.StateDraining, "v2")
 			must.Get(0, r.client.Revoke(r.Context(), l))
 		}, "[]", "current"},
 		"deregistered while the agent was down, after a compaction": {func(r *rig, _ int64) {
@@ -251,7 +254,7 @@ func TestOutputIsCheckedInstalledAndReloadedOnce(t *testing.T) {
 func TestFunctions(t *testing.T) {
 	inBubble(t, "", func(r *rig) {
 		r.register("web1", 0, up, "b", "a")
-		r.register("web2", 0, discovery.StateDraining)
+		r.register("web2", 0, registry.StateDraining)
 		r.put("app/x", "1")
 		r.put("app/sub/y", "2")
 		r.put("apple", "3")
@@ -305,9 +308,9 @@ func TestNodesHaveTheirOwnAddresses(t *testing.T) {
 				r.register("web1", 0, up)
 				r.start()
 				r.expect(want[0], "current")
-				r.put(discovery.Prefix+"node/h1", `{"v":1,"addr":"10.0.0.1"}`)
+				r.put(registry.Prefix+"node/h1", `{"v":1,"addr":"10.0.0.1"}`)
 				r.expect(want[1], "current")
-				r.put(discovery.Prefix+"node/h2", `{"v":1,"addr":"10.0.0.2"}`)
+				r.put(registry.Prefix+"node/h2", `{"v":1,"addr":"10.0.0.2"}`)
 				r.expect(want[2], "current")
 			})
 		})
@@ -326,7 +329,7 @@ func TestTheOwnNodeIsRightWhateverItsRecordSays(t *testing.T) {
 		r.expect("10.0.0.1 r1 10.0.0.1", "current")
 		r.register("web1", 0, up)
 		r.expect("10.0.0.1 r1 10.0.0.1", "current")
-		r.put(discovery.Prefix+"node/h1", `{"v":1,"addr":"10.0.0.9"}`) // an earlier host with this name
+		r.put(registry.Prefix+"node/h1", `{"v":1,"addr":"10.0.0.9"}`) // an earlier host with this name
 		r.expect("10.0.0.1 r1 10.0.0.1", "current")
 	})
 }

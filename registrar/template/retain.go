@@ -10,10 +10,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/protocol/removal"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 	"github.com/musterhq/muster/sdk"
@@ -88,7 +88,8 @@ func (p *pass) isRebooting(key string, q query, i instance) bool {
 	}
 	// A drained agent deregisters its instances when it stops, and registers them at its next start.
 	returns := func(s registrar.Service) bool {
-		return s.Instance.ID == i.Instance && s.Instance.Svc == consulview.Name(q.ns, q.name).Name && s.Instance.State != discovery.StateDraining && !s.Lapsed
+		return s.Instance.ID == i.Instance && s.Instance.Svc == consulview.Name(q.ns, q.name).Name &&
+			s.Instance.State != registry.StateDraining && !s.Lapsed
 	}
 	// Some services, such as containers, are defined only a while after the start.
 	marked := p.w.state.Rebooting[key]
@@ -144,15 +145,15 @@ func (p *pass) readRemovals(q query, listed []instance, dropped []droppedInstanc
 		return removals{}
 	}
 	name, r := consulview.Name(q.ns, q.name), removals{byAccident: map[string]bool{}}
-	prefix := discovery.Ref{NS: name.NS, Svc: name.Name}.InstanceKey()
+	prefix := registry.Ref{NS: name.NS, Svc: name.Name}.InstanceKey()
 	err := forEachDeletion(p.ctx, p.w.cfg.Client, prefix, after+1, p.snap.Rev(), func(e *mvccpb.Event) {
-		_, ref, _ := discovery.ParseKey(string(e.GetKv().GetKey()))
-		in, err := discovery.DecodeInstance(ref, e.GetPrevKv().GetValue())
+		_, ref, _ := registry.ParseKey(string(e.GetKv().GetKey()))
+		in, err := registry.DecodeInstance(ref, e.GetPrevKv().GetValue())
 		if err == nil && !q.tagged(&in) {
 			return
 		}
 		cause := removal.OfEvent(e.GetKv())
-		r.byAccident[ref.ID] = cause.IsAccident(in.Epoch) && in.State != discovery.StateDraining
+		r.byAccident[ref.ID] = cause.IsAccident(in.Epoch) && in.State != registry.StateDraining
 		if e.GetKv().GetModRevision() > rendered {
 			r.last, r.lastDeliberate = cause, !r.byAccident[ref.ID]
 		}

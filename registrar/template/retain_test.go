@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/removal"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
@@ -21,12 +21,12 @@ func TestInstancesThatFailSecondsApartAreAllKept(t *testing.T) {
 	}
 	remove := func(id string, c removal.Cause) step {
 		return func(r *rig) {
-			must.Get(0, discovery.NewRegistry(discovery.RegistryConfig{Store: r.client}).Deregister(
+			must.Get(0, registry.New(registry.Config{Store: r.client}).Deregister(
 				removal.WithCause(r.Context(), c), 0, refOf(id),
 			))
 		}
 	}
-	drain := func(id string) step { return func(r *rig) { r.register(id, 0, discovery.StateDraining) } }
+	drain := func(id string) step { return func(r *rig) { r.register(id, 0, registry.StateDraining) } }
 	wait := func(d time.Duration) step { return func(*rig) { <-time.After(d) } }
 	var (
 		crash1, crash2, crash3 = remove("web1", removal.Crashed), remove("web2", removal.Crashed), remove("web3", removal.Crashed)
@@ -38,7 +38,7 @@ func TestInstancesThatFailSecondsApartAreAllKept(t *testing.T) {
 			r.put("other", "")
 			must.Get(0, r.client.Compact(r.Context(), r.put("other", "")))
 		}
-		wipe    step = func(r *rig) { must.Get(r.client.Delete(r.Context(), discovery.Prefix, sdk.WithPrefix())) }
+		wipe    step = func(r *rig) { must.Get(r.client.Delete(r.Context(), registry.Prefix, sdk.WithPrefix())) }
 		expire1 step = func(r *rig) { r.register("web1", r.lease(), up); <-time.After(12 * time.Second) }
 	)
 	const all = "[web1web2web3]"

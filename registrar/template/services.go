@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 )
@@ -232,7 +232,7 @@ func (p *pass) node(args ...string) (host, error) {
 			h.Node = &consulview.Node{ID: consulview.NodeID(p.w.cfg.Node), Node: p.w.cfg.Node, Datacenter: q.view.DC}
 		}
 		if h.Node != nil {
-			recorded, _ := q.view.Snapshot.Host(discovery.Label(h.Node.Node))
+			recorded, _ := q.view.Snapshot.Host(registry.Label(h.Node.Node))
 			p.noteRetainedHost(recorded)
 		}
 		for i := range h.Services {

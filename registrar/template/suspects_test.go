@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
 )
 
@@ -16,8 +16,8 @@ func TestFirstRenderingWaitsForProbesOnlyIfItReadsSuspects(t *testing.T) {
 		t.Run(suspect, func(t *testing.T) {
 			inBubble(t, listWeb, func(r *rig) {
 				ref := refOf(suspect)
-				record := kept.Record{Instance: discovery.Instance{
-					NS: ref.NS, Svc: ref.Svc, ID: ref.ID, Endpoints: []discovery.Endpoint{{Addr: "10.0.0.8", Port: 80}},
+				record := kept.Record{Instance: registry.Instance{
+					NS: ref.NS, Svc: ref.Svc, ID: ref.ID, Endpoints: []registry.Endpoint{{Addr: "10.0.0.8", Port: 80}},
 				}}
 				r.put(kept.Key(ref), string(record.Encode()))
 				r.register("web1", 0, up)

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/golden"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
@@ -35,7 +35,8 @@ func (r *rig) startPartial() (*rig, *membertest.Network) {
 
 func randomWrite(rng *rand.Rand) string {
 	of := func(choices ...string) string { return choices[rng.IntN(len(choices))] }
-	dc, service, node := of("", "", "", "eu:"), of("web", "web", "db", "web.shop", discovery.Label("My_App")), of("h1", "h2")
+	dc, service, node := of("", "", "", "eu:"), of("web", "web",
+		"db", "web.shop", registry.Label("My_App")), of("h1", "h2")
 	id := dc + service + "/" + of("a", "b")
 	switch rng.IntN(10) {
 	case 0, 1:
@@ -105,7 +106,7 @@ func TestANewAddressOfAHostThatIsNotFollowedIsRendered(t *testing.T) {
 		r.register("web1", 0, up)
 		p, _ := r.startPartial()
 		p.expect("10.0.0.7", "current")
-		r.put(discovery.Prefix+"node/h1", `{"v":1,"addr":"10.0.0.1"}`)
+		r.put(registry.Prefix+"node/h1", `{"v":1,"addr":"10.0.0.1"}`)
 		p.expect("10.0.0.1", "current")
 	})
 }

@@ -13,7 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/server"
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -44,7 +44,9 @@ func TestAgentStaysWithItsClusterUntilAnotherIsAccepted(t *testing.T) {
 	f.enableAuth() // probes must work without a token
 	own := f.endpoint
 	wrong, stranger := startOtherCluster(f)
-	key, value := discovery.Ref{NS: "default", Svc: "db", ID: "1"}.InstanceKey(), `{"endpoints":[{"addr":"10.0.0.9","port":80}]}`
+	key, value := registry.Ref{
+		NS: "default", Svc: "db", ID: "1",
+	}.InstanceKey(), `{"endpoints":[{"addr":"10.0.0.9","port":80}]}`
 	f.done(f.root.Put(f.ctx, key, []byte(value)))
 	const settings = asHostUser + asDefaultUser + withHTTP + withService
 	f.start(settings)
@@ -100,10 +102,10 @@ func TestStatusReportsDamagedFilesAndValues(t *testing.T) {
 		f.awaitNoProblem(part)
 	}
 	for _, id := range []string{"1", "2", "3", "4"} {
-		f.done(f.root.Put(f.ctx, discovery.Ref{NS: "default", Svc: "web", ID: id}.InstanceKey(), []byte("{")))
+		f.done(f.root.Put(f.ctx, registry.Ref{NS: "default", Svc: "web", ID: id}.InstanceKey(), []byte("{")))
 	}
 	f.awaitProblem("copy", `web/3" and 1 more; correct or delete them`)
-	f.done(f.root.Delete(f.ctx, discovery.Prefix, sdk.WithPrefix()))
+	f.done(f.root.Delete(f.ctx, registry.Prefix, sdk.WithPrefix()))
 	f.awaitNoProblem("copy")
 }
 
@@ -127,12 +129,12 @@ func TestStatusReportsReplicasOfOtherDataCentres(t *testing.T) {
 	}
 	setCursor(linkstate.Cursor{Heard: time.Now()})
 	f.awaitNoProblem("copy")
-	f.done(f.root.Put(f.ctx, linkstate.Key("eu", discovery.ServiceKey("default", "web")), []byte("{")))
+	f.done(f.root.Put(f.ctx, linkstate.Key("eu", registry.ServiceKey("default", "web")), []byte("{")))
 	f.awaitProblem("copy", "values of data centre eu cannot be decoded")
 
 	f.enableAuth()
 	f.done(f.auth.RoleAdd(f.ctx, &pb.AuthRoleAddRequest{Name: "local"}))
-	f.grant("local", authpb.Permission_READ, discovery.Prefix)
+	f.grant("local", authpb.Permission_READ, registry.Prefix)
 	f.done(f.auth.UserGrantRole(f.ctx, &pb.AuthUserGrantRoleRequest{User: "nobody", Role: "local"}))
 	f.stop()
 	f.ok(os.Remove(f.path("data/registry.copy.far")))

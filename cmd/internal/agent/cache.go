@@ -12,8 +12,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
@@ -152,7 +152,7 @@ func (c *registryCache) status() partStatus {
 	switch {
 	case services.Following().Fallback && errors.Is(services.Err(), sdk.ErrPermissionDenied):
 		s.addProblem(false, "the server does not support --follow=used, probably because it is etcd, "+
-			"and the agent's user may not read the whole registry: grant it read permission for %s", discovery.Prefix)
+			"and the agent's user may not read the whole registry: grant it read permission for %s", registry.Prefix)
 	case snapshot == nil:
 		s.addProblemFrom(causeConnection, false, "the registry has not been read: check --endpoints and --user%s", cause)
 	case age > c.maxStale:

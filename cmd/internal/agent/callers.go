@@ -13,10 +13,10 @@ import (
 	"github.com/musterhq/muster/cmd/internal/agent/authcache"
 	"github.com/musterhq/muster/cmd/internal/support/connect"
 	"github.com/musterhq/muster/core/access"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/protocol/relayed"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -60,7 +60,8 @@ func (a *agent) openCallers(ctx context.Context, store sdk.Config) (err error) {
 	a.callers = authcache.NewCallers(authcache.Config{
 		File: a.cfg.path("permits"), AuthStatus: a.authStatus, Pushed: authcache.Pushed(pulse.Of(a.client.Conn())),
 		Silence: a.silence,
-		Version: a.cache.revision, History: a.history, Usual: authcache.Question{Key: discovery.Prefix}, Logger: a.log, Local: a.local(),
+		Version: a.cache.revision, History: a.history,
+		Usual: authcache.Question{Key: registry.Prefix}, Logger: a.log, Local: a.local(),
 	}, a.client, user)
 	store.Username, store.Password, store.PasswordFrom, store.Tokens = "", "", nil, a.callers
 	store.Internal.Dial = append(slices.Clone(store.Internal.Dial), relayed.DialOption())

@@ -13,12 +13,12 @@ import (
 	"github.com/musterhq/muster/cmd/internal/support/connect"
 	"github.com/musterhq/muster/cmd/internal/support/daemonid"
 	"github.com/musterhq/muster/cmd/internal/support/probeflag"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/files/yamlfile"
 	"github.com/musterhq/muster/internal/identity/clientenv"
 	"github.com/musterhq/muster/internal/process/config"
 	"github.com/musterhq/muster/internal/process/trustedexec"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -70,7 +70,7 @@ func newConfig(parts ...part) *settings {
 	f.StringVar(&c.file, "config", "", "YAML configuration file with settings, services and templates; --config-file is an alias")
 	f.StringVar(&c.dataDir, "data-dir", "", "directory for the identity, the registry cache, the lease and the control socket (default "+systemDataDir+" for root, else ~/.local/state/muster-agent)")
 	c.log.AddFlags(f)
-	f.StringVar(&c.zone, "dns-zone", discovery.DefaultZone, "DNS zone of the services")
+	f.StringVar(&c.zone, "dns-zone", registry.DefaultZone, "DNS zone of the services")
 	f.DurationVar(&c.maxStale, "max-stale", 24*time.Hour, "how long to answer from the cache while the cluster is unreachable")
 	f.BoolVar(&c.EarlyDetection, "early-detection", true, "take a crashed application or a dead host out of traffic within seconds; if false, only check intervals and --lease-ttl apply")
 	c.probe = catalog.ProbeAll

@@ -9,8 +9,8 @@ import (
 	"sync"
 
 	"github.com/musterhq/muster/cmd/internal/agent/authcache"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar/consul"
 	"github.com/musterhq/muster/sdk"
 )
@@ -95,7 +95,7 @@ func (p *consulPart) start(ctx context.Context, a *agent) error {
 		File: a.cfg.path("consul-services.json"), Hosts: a.cfg.callers.hosts, MaxStale: a.cfg.maxStale, Logger: a.log,
 		Identify: identify, NodeName: a.cfg.givenNode, Admit: p.remote.admitter(a.callers), Reload: a.reloadForCaller,
 		Revision: func(ctx context.Context) (int64, error) {
-			r, err := a.client.Get(ctx, discovery.Prefix, sdk.WithCountOnly())
+			r, err := a.client.Get(ctx, registry.Prefix, sdk.WithCountOnly())
 			return r.Header.Revision, err
 		},
 	})

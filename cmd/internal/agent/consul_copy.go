@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cmd/internal/agent/fromconsul"
-	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/registrar/consul"
 )
 

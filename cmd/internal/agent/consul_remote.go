@@ -16,10 +16,10 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/agent/authcache"
 	"github.com/musterhq/muster/core/pki"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/identity/certclock"
 	"github.com/musterhq/muster/internal/identity/certmetric"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -168,7 +168,8 @@ func (r *remoteAccess) admitter(c *authcache.Callers) func(*http.Request) (bool,
 		ctx := q.Context()
 		if certified := q.TLS != nil && len(q.TLS.VerifiedChains) > 0; !certified && !r.allowInsecure {
 			// An anonymous caller passes a check only if authentication is disabled.
-			if err := c.Check(ctx, &authcache.Caller{}, authcache.Question{Key: discovery.Prefix}); !errors.Is(err, sdk.ErrUnauthenticated) {
+			if err := c.Check(ctx, &authcache.Caller{},
+				authcache.Question{Key: registry.Prefix}); !errors.Is(err, sdk.ErrUnauthenticated) {
 				return true, cmp.Or(err, httpx.Errorf(http.StatusForbidden, "Permission denied: %s", noAuthentication))
 			}
 		}
@@ -179,7 +180,7 @@ func (r *remoteAccess) admitter(c *authcache.Callers) func(*http.Request) (bool,
 			return true, nil
 		}
 		// Any user is admitted. The route checks that user's permissions.
-		switch err := c.MayReadFrom(ctx, ip, discovery.Prefix); {
+		switch err := c.MayReadFrom(ctx, ip, registry.Prefix); {
 		case public && !errors.Is(err, authcache.ErrGuessing):
 		case errors.Is(err, sdk.ErrUnauthenticated) && cl.IsAnonymous():
 			return true, httpx.Errorf(http.StatusForbidden, "ACL not found: send NAME:PASSWORD of a Muster user as the token, "+

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/client/httpstatus"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/source"
 )
@@ -96,7 +96,8 @@ func procedureUpTo[In, Out any](limit int64, do func(context.Context, In) (Out, 
 			out, err = do(q.Context(), in)
 		}
 		if err != nil {
-			http.Error(w, err.Error(), httpstatus.Of(err, httpstatus.Rule{Err: discovery.ErrInvalid, Status: http.StatusBadRequest}))
+			http.Error(w, err.Error(), httpstatus.Of(err,
+				httpstatus.Rule{Err: registry.ErrInvalid, Status: http.StatusBadRequest}))
 			return
 		}
 		httpx.WriteJSON(w, http.StatusOK, out)
@@ -179,27 +180,28 @@ func (p *controlPart) maintenance(ctx context.Context, q maintenanceRequest) (_ 
 	client, node := p.agent.client, p.agent.registrar.Config().Node.Name
 	switch q.Action {
 	case "on":
-		_, err = discovery.SetNodeOverride(ctx, client, node, discovery.Override{Admin: discovery.AdminMaintenance, By: q.By, Reason: q.Reason}, q.For)
+		_, err = registry.SetNodeOverride(ctx, client, node,
+			registry.Override{Admin: registry.AdminMaintenance, By: q.By, Reason: q.Reason}, q.For)
 	case "off":
-		_, err = discovery.EndNodeOverride(ctx, client, node, q.By, q.Reason)
+		_, err = registry.EndNodeOverride(ctx, client, node, q.By, q.Reason)
 	case "":
 	default:
 		err = httpx.Errorf(http.StatusBadRequest, "unknown action %.80q: use on or off", q.Action)
 	}
-	if errors.Is(err, discovery.ErrRemoved) {
+	if errors.Is(err, registry.ErrRemoved) {
 		return node + ": deregistered, because the store is too full to record maintenance mode; the node will get traffic again once the store has free space, so repeat this command at that point", nil
 	}
 	if err != nil {
 		return "", err
 	}
-	stored, err := client.Get(ctx, discovery.NodeOverrideKey(node))
+	stored, err := client.Get(ctx, registry.NodeOverrideKey(node))
 	if err != nil || len(stored.KVs) == 0 {
 		return node + ": not in maintenance", err
 	}
-	o, err := discovery.DecodeOverride(discovery.Ref{ID: node}, stored.KVs[0].Value)
+	o, err := registry.DecodeOverride(registry.Ref{ID: node}, stored.KVs[0].Value)
 	return node + ": " + describeOverride(&o), err
 }
 
-func describeOverride(o *discovery.Override) string {
+func describeOverride(o *registry.Override) string {
 	return strings.TrimSuffix(fmt.Sprintf("%s until %s, by %s: %s", o.Admin, time.Unix(o.UntilUnix, 0).UTC().Format(time.RFC3339), o.By, o.Reason), ": ")
 }

@@ -15,11 +15,11 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/support/help"
 	"github.com/musterhq/muster/cmd/internal/support/probeflag"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver"
 	"github.com/musterhq/muster/dnsserver/records"
 	"github.com/musterhq/muster/internal/process/dnsport"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk/cache"
 )
@@ -101,7 +101,7 @@ func (p *dnsPart) validate(c *settings) (err error) {
 func (p *dnsPart) port(c *settings, enrolled bool) *dnsport.Port {
 	port := &dnsport.Port{
 		Address: p.server.Listen, Required: true, Forwards: len(p.forward) > 0, Marker: c.path("foreign-dns"),
-		Configured: c.zone != discovery.DefaultZone, OnlyPassing: p.server.OnlyPassing, AltZone: p.server.AltZone != "",
+		Configured: c.zone != registry.DefaultZone, OnlyPassing: p.server.OnlyPassing, AltZone: p.server.AltZone != "",
 	}
 	if enrolled && !c.schema.flags.Changed("dns-listen") {
 		port.Address, port.Required = dnsport.Default, false
@@ -244,7 +244,7 @@ docs/guides/dns.md lists all names and shows how to set up Unbound, BIND, dnsmas
 	f.StringSliceVar(&c.access.Endpoints, "endpoints", []string{registrar.DefaultEndpoint}, "client addresses of the members")
 	c.access.AddFlags(f)
 	f.StringVar(&p.server.Listen, "listen", dnsport.Default, "address on which to serve DNS over UDP and TCP")
-	f.StringVar(&c.zone, "zone", discovery.DefaultZone, "DNS zone of the services")
+	f.StringVar(&c.zone, "zone", registry.DefaultZone, "DNS zone of the services")
 	p.addFlags(f)
 	for _, name := range []string{"follow", "pin", "max-stale", "metrics-listen"} {
 		f.AddFlag(c.schema.flags.Lookup(name))

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver/answer"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -46,7 +46,7 @@ func (scopeFlag) Type() string            { return "string" }
 func (p *followPart) validate(*settings) error {
 	var pins []catalog.ServiceName
 	for _, name := range slices.Sorted(slices.Values(p.names)) {
-		ns, svc, err := discovery.ParseService(name)
+		ns, svc, err := registry.ParseService(name)
 		if err != nil {
 			return fmt.Errorf("--pin %.80q: %w", name, err)
 		}
@@ -167,7 +167,8 @@ func (p *followPart) describe(s *partStatus, snapshot *catalog.Snapshot) followS
 		s.Summary += " (not registered: " + abbreviate(absent) + ")"
 	}
 	if len(refused) > 0 {
-		s.addProblem(false, "the agent's user may not read these pinned services: %s; grant it read permission for %s, or remove them from --pin", abbreviate(refused), discovery.Prefix)
+		s.addProblem(false, "the agent's user may not read these pinned services: %s; "+
+			"grant it read permission for %s, or remove them from --pin", abbreviate(refused), registry.Prefix)
 	}
 	addRefusals(s, following.Refused)
 	if len(awaited) > 0 {

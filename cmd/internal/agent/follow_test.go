@@ -13,8 +13,8 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/member"
 	"github.com/musterhq/muster/core/server"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/registrytest"
 	"github.com/musterhq/muster/sdk"
 )
@@ -35,9 +35,11 @@ func newFollowFixture(t *testing.T) *fixture {
 
 func (f *fixture) registerElsewhere(services ...string) {
 	for _, name := range services {
-		ns, svc, err := discovery.ParseService(name)
+		ns, svc, err := registry.ParseService(name)
 		f.ok(err)
-		key, value := registrytest.Registered(discovery.Instance{NS: ns, Svc: svc, ID: "a", Node: "h2", Endpoints: []discovery.Endpoint{{Addr: "10.0.0.2", Port: 80}}})
+		key, value := registrytest.Registered(registry.Instance{
+			NS: ns, Svc: svc, ID: "a", Node: "h2", Endpoints: []registry.Endpoint{{Addr: "10.0.0.2", Port: 80}},
+		})
 		f.done(f.root.Put(f.ctx, key, value))
 	}
 }
@@ -70,7 +72,7 @@ func TestPinsChangeAtAReload(t *testing.T) {
 	f.awaitFollowed("db mail.shop")
 
 	// The agent sees a drain of its own instance without following that service.
-	f.done(f.root.Put(f.ctx, discovery.NodeOverrideKey("h1"), (&discovery.Override{Admin: discovery.AdminDrain}).Encode()))
+	f.done(f.root.Put(f.ctx, registry.NodeOverrideKey("h1"), (&registry.Override{Admin: registry.AdminDrain}).Encode()))
 	f.awaitProblem("services", "drain")
 	f.awaitFollowed("db mail.shop")
 }
@@ -79,8 +81,8 @@ func TestTargetsOfPinsAndTheOwnAddressAreFollowed(t *testing.T) {
 	f := newFollowFixture(t)
 	f.registerElsewhere("pg", "other")
 	for name, target := range map[string]string{"db": "primary.svc.muster.internal", "primary": "pg.svc.muster.internal"} {
-		policy := discovery.Service{NS: "default", Name: name, ExternalName: target}
-		f.done(f.root.Put(f.ctx, discovery.ServiceKey("default", name), policy.Encode()))
+		policy := registry.Service{NS: "default", Name: name, ExternalName: target}
+		f.done(f.root.Put(f.ctx, registry.ServiceKey("default", name), policy.Encode()))
 	}
 	f.start(withHTTP + withService + followUsed + "pin: [db]\n")
 	f.awaitFollowed("db pg primary")
@@ -115,7 +117,7 @@ func TestARefusedPinIsAProblem(t *testing.T) {
 	f := newFollowFixture(t)
 	f.registerElsewhere("db")
 	f.enableAuth()
-	f.grant("nobody", authpb.Permission_READ, discovery.Ref{NS: "default", Svc: "other"}.InstanceKey())
+	f.grant("nobody", authpb.Permission_READ, registry.Ref{NS: "default", Svc: "other"}.InstanceKey())
 	f.start(withHTTP + followUsed + "pin: db\nuser: nobody\npassword-file: $DIR/nobody.pw\n")
 	f.awaitProblem("copy", `may not read these pinned services: "db"`)
 	f.wantCode("/readyz", "", http.StatusOK)
@@ -127,7 +129,7 @@ func TestARefusedPinIsAProblem(t *testing.T) {
 func TestARefusedLookupIsAProblem(t *testing.T) {
 	f := newFollowFixture(t)
 	f.enableAuth()
-	f.grant("nobody", authpb.Permission_READ, discovery.Ref{NS: "default", Svc: "other"}.InstanceKey())
+	f.grant("nobody", authpb.Permission_READ, registry.Ref{NS: "default", Svc: "other"}.InstanceKey())
 	f.start(withHTTP + followUsed + "user: nobody\npassword-file: $DIR/nobody.pw\n")
 	f.await("the catalog is loaded", func() bool { return f.agent.cache.usable() == nil })
 	if _, err := f.agent.cache.catalog.Load().Require(f.ctx, catalog.ServiceTopic("", "db")); err == nil {

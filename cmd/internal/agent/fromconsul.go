@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/cmd/internal/agent/fromconsul"
-	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 )
 
 // FromConsulCommand returns the `muster from-consul` command.

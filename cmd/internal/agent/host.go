@@ -15,11 +15,11 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/agent/kube"
 	"github.com/musterhq/muster/cmd/internal/support/release"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const (
@@ -123,7 +123,7 @@ func (p *hostPart) start(ctx context.Context, a *agent) error {
 // suggestNodeName returns a valid node name that resembles name.
 func suggestNodeName(name string) string {
 	words := strings.FieldsFunc(name, func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') })
-	return cmp.Or(discovery.Label(strings.Join(words, "-")), "host-1")
+	return cmp.Or(registry.Label(strings.Join(words, "-")), "host-1")
 }
 
 func (p *hostPart) run(ctx context.Context) error {
@@ -200,7 +200,7 @@ func (p *hostPart) survey(lease hostrecord.Lease, now time.Time) (unconfirmed bo
 	}
 	var services []string
 	for _, s := range a.registrar.Services() {
-		if p.record.Kubernetes && s.Instance.State == discovery.StateDraining {
+		if p.record.Kubernetes && s.Instance.State == registry.StateDraining {
 			continue // the node may be deleted as soon as its last pod has terminated
 		}
 		services = append(services, hostrecord.ServiceName(s.Instance.NS, s.Instance.Svc))
@@ -268,10 +268,10 @@ func (p *hostPart) stop(ctx context.Context) {
 func (p *hostPart) inMaintenance(ctx context.Context) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, stoppedTimeout)
 	defer cancel()
-	r, err := p.agent.client.Get(ctx, discovery.NodeOverrideKey(p.writer.node))
+	r, err := p.agent.client.Get(ctx, registry.NodeOverrideKey(p.writer.node))
 	if err != nil || len(r.KVs) == 0 {
 		return false, err
 	}
-	o, err := discovery.DecodeOverride(discovery.Ref{ID: p.writer.node}, r.KVs[0].Value)
-	return err == nil && o.Admin == discovery.AdminMaintenance, err
+	o, err := registry.DecodeOverride(registry.Ref{ID: p.writer.node}, r.KVs[0].Value)
+	return err == nil && o.Admin == registry.AdminMaintenance, err
 }

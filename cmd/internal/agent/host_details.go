@@ -5,11 +5,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/registrar"
 )
@@ -58,7 +58,7 @@ func (f nodeFacts) details(stored *hostrecord.Details) *hostrecord.Details {
 			if k := slices.IndexFunc(stored.Checks, func(old hostrecord.Check) bool { return old.ID == c.ID }); k >= 0 {
 				// New output alone causes no write. A probed check keeps its status across a restart
 				// until it has enough results, so that the sessions that are bound to it go on.
-				old, probing := stored.Checks[k], !c.State.Decided && c.Kind != discovery.CheckTTL
+				old, probing := stored.Checks[k], !c.State.Decided && c.Kind != registry.CheckTTL
 				if probing || old.Status == next.Status && old.Output != "" {
 					next.Status, next.Output = old.Status, old.Output
 				}
@@ -87,12 +87,12 @@ const maxReport = 512
 // storedOutput returns the part of a check's output that every reader of the registry may see. As
 // for services, the output of a probe is stored only while it explains a failure.
 func storedOutput(c registrar.NodeCheck) string {
-	if c.Kind == discovery.CheckTTL {
+	if c.Kind == registry.CheckTTL {
 		return probe.Clip(c.State.Output, maxReport)
 	}
-	if c.State.Last == discovery.StatusPassing {
+	if c.State.Last == registry.StatusPassing {
 		return ""
 	}
 	line, _, _ := strings.Cut(c.State.Output, "\n")
-	return probe.Clip(termescape.Strip(line), discovery.MaxReason)
+	return probe.Clip(termescape.Strip(line), registry.MaxReason)
 }

@@ -9,9 +9,9 @@ import (
 
 	"go.etcd.io/etcd/api/v3/authpb"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 )
 
@@ -50,7 +50,7 @@ func TestNodeDetailsAreRecordedAcrossARestart(t *testing.T) {
 		f.ok(err)
 		f.awaitRecorded()
 	}
-	key := hostrecord.AddressKey(discovery.Label(name))
+	key := hostrecord.AddressKey(registry.Label(name))
 	stored := func() (value string, rev int64) {
 		r, err := f.root.Get(f.ctx, key)
 		f.ok(err)
@@ -73,10 +73,11 @@ func TestNodeDetailsAreRecordedAcrossARestart(t *testing.T) {
 	f.askConsul(guest, external, 403)
 	f.askConsul(guest, "PUT agent/maintenance?enable=true", 403)
 	for _, prefix := range []string{"node/rds", "inst/default/db/", "health/default/db/", "ovr-node/", "note-node/"} {
-		f.grant("guest", authpb.READWRITE, discovery.Prefix+prefix)
+		f.grant("guest", authpb.READWRITE, registry.Prefix+prefix)
 	}
 	f.await("the agent knows the new permissions", func() bool {
-		return f.agent.callers.MayWrite(f.agent.callers.WithToken(f.ctx, guest), discovery.NodeOverrideKey(discovery.Label(name))) == nil &&
+		return f.agent.callers.MayWrite(f.agent.callers.WithToken(f.ctx, guest),
+			registry.NodeOverrideKey(registry.Label(name))) == nil &&
 			f.agent.callers.MayWrite(f.agent.callers.WithToken(f.ctx, guest), hostrecord.AddressKey("rds")) == nil
 	})
 	f.askConsul(guest, external, 200)
@@ -109,12 +110,21 @@ func TestStoredNodeCheckChangesOnlyWithItsStatus(t *testing.T) {
 		state probe.State
 		want  string
 	}{
-		"not probed yet": {probe.State{Status: discovery.StatusCritical}, "warning old"},
-		"new output":     {probe.State{Status: discovery.StatusWarning, Decided: true, Output: "new"}, "warning old"},
-		"failed":         {probe.State{Status: discovery.StatusCritical, Decided: true, Output: "500\nbody"}, "critical 500"},
-		"passed":         {probe.State{Status: discovery.StatusPassing, Last: discovery.StatusPassing, Decided: true, Output: "200"}, "passing "},
+		"not probed yet": {probe.State{Status: registry.StatusCritical}, "warning old"},
+		"new output":     {probe.State{Status: registry.StatusWarning, Decided: true, Output: "new"}, "warning old"},
+		"failed": {
+			probe.State{Status: registry.StatusCritical, Decided: true, Output: "500\nbody"}, "critical 500",
+		},
+		"passed": {
+			probe.State{Status: registry.StatusPassing, Last: registry.StatusPassing, Decided: true, Output: "200"},
+			"passing ",
+		},
 	} {
-		facts := nodeFacts{checks: []registrar.NodeCheck{{NodeCheckConfig: registrar.NodeCheckConfig{ID: "c"}, Kind: discovery.CheckHTTP, State: test.state}}}
+		facts := nodeFacts{
+			checks: []registrar.NodeCheck{
+				{NodeCheckConfig: registrar.NodeCheckConfig{ID: "c"}, Kind: registry.CheckHTTP, State: test.state},
+			},
+		}
 		if c := facts.details(stored).Checks[0]; c.Status+" "+c.Output != test.want {
 			t.Errorf("%s: got %+v, want %s", name, c, test.want)
 		}

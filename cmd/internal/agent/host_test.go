@@ -12,8 +12,8 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 
 	"github.com/musterhq/muster/core/server"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -135,7 +135,7 @@ func TestHostRecordHasTheEpochOfItsInstances(t *testing.T) {
 	f.start(withService)
 	f.awaitReady()
 	h := f.awaitRecorded()
-	r, err := f.root.Get(f.ctx, discovery.Leased()[0], sdk.WithPrefix())
+	r, err := f.root.Get(f.ctx, registry.Leased()[0], sdk.WithPrefix())
 	f.ok(err)
 	if len(r.KVs) != 1 || !strings.Contains(string(r.KVs[0].Value), fmt.Sprintf(`"epoch":%d`, h.Epoch)) {
 		t.Errorf("record %+v, registry:\n%s", h, f.registry())
@@ -144,11 +144,11 @@ func TestHostRecordHasTheEpochOfItsInstances(t *testing.T) {
 
 func TestHostThatStopsInMaintenanceHasLeft(t *testing.T) {
 	f := newFixture(t)
-	for admin, wantLeft := range map[string]bool{discovery.AdminMaintenance: true, discovery.AdminDrain: false} {
+	for admin, wantLeft := range map[string]bool{registry.AdminMaintenance: true, registry.AdminDrain: false} {
 		f.start(withService)
 		f.awaitReady()
 		f.awaitRecorded()
-		_, err := discovery.SetNodeOverride(f.ctx, f.root, "h1", discovery.Override{Admin: admin}, time.Hour)
+		_, err := registry.SetNodeOverride(f.ctx, f.root, "h1", registry.Override{Admin: admin}, time.Hour)
 		f.ok(err)
 		f.stop()
 		if h := f.hostRecord("h1"); h.Left.IsZero() == wantLeft || h.Stopped.IsZero() != wantLeft {

@@ -8,9 +8,9 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/agent/authcache"
 	"github.com/musterhq/muster/core/api/v3json"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/httpapi"
+	"github.com/musterhq/muster/internal/registry"
 	recipeapi "github.com/musterhq/muster/recipes/httpapi"
 	"github.com/musterhq/muster/registrar/source"
 	"github.com/musterhq/muster/sdk"
@@ -35,7 +35,8 @@ func (p *httpPart) start(ctx context.Context, a *agent) error {
 	}
 	a.router = a.newRouter()
 	api := httpapi.New(httpapi.Config{
-		Source: services, Client: registryClient{a.callers.Client, a.client, services}, Naming: discovery.Naming{Zone: a.cfg.zone}, Logger: a.log,
+		Source: services, Client: registryClient{a.callers.Client, a.client, services},
+		Naming: registry.Naming{Zone: a.cfg.zone}, Logger: a.log,
 		Permit: a.mayLookUp, Await: services.Await, MaxStale: a.cfg.maxStale, DefaultNode: a.defaultNode,
 	})
 	for _, document := range a.otherRoutes() {

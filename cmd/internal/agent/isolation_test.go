@@ -12,7 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/cmd/internal/agent/authcache"
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const withBothAPIs = asHostUser + withHTTP + "consul-listen: 127.0.0.1:0\nnode-addr: 127.0.0.1\n"
@@ -31,7 +31,7 @@ func newTenants(t *testing.T) *fixture {
 }
 
 func (f *fixture) grantService(role string, kind authpb.Permission_Type, service string) {
-	ref := discovery.Ref{NS: discovery.DefaultNamespace, Svc: service}
+	ref := registry.Ref{NS: registry.DefaultNamespace, Svc: service}
 	f.grant(role, kind, ref.InstanceKey())
 	f.grant(role, kind, ref.HealthKey())
 }

@@ -14,15 +14,17 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/server"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/dnsserver/records"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
 const withReaders = withHTTP + "dns-listen: 127.0.0.1:0\nconsul-listen: 127.0.0.1:0\n"
 
 func (f *fixture) putInstance(service, addr string) {
-	in := discovery.Instance{NS: "default", Svc: service, ID: "a", Endpoints: []discovery.Endpoint{{Addr: addr, Port: 80}}}
+	in := registry.Instance{
+		NS: "default", Svc: service, ID: "a", Endpoints: []registry.Endpoint{{Addr: addr, Port: 80}},
+	}
 	f.done(f.root.Put(f.ctx, in.Ref().InstanceKey(), in.Encode()))
 }
 

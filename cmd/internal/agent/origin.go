@@ -13,11 +13,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/client/cachefile"
 	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -141,7 +141,7 @@ func (d storedData) compare(ctx context.Context, client *sdk.Client, doubtful bi
 	if len(d.sample) == 0 {
 		// An empty cache cannot identify a cluster. Its revision can only rule out a cluster whose
 		// current revision is lower.
-		r, err := client.Get(ctx, discovery.Prefix, sdk.WithCountOnly())
+		r, err := client.Get(ctx, registry.Prefix, sdk.WithCountOnly())
 		if err != nil || r.Header.Revision < d.revision {
 			return binding.NoMatch
 		}

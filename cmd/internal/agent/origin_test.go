@@ -10,10 +10,10 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/client/cachefile"
 	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -21,7 +21,7 @@ func TestAgentWithoutABindingFindsItsClusterInStoredData(t *testing.T) {
 	f := newFixture(t)
 	own, history := f.endpoint, f.root.History
 	wrong, stranger := startOtherCluster(f)
-	key := discovery.Ref{NS: "default", Svc: "db", ID: "1"}.InstanceKey()
+	key := registry.Ref{NS: "default", Svc: "db", ID: "1"}.InstanceKey()
 	f.done(f.root.Put(f.ctx, key, []byte(`{"endpoints":[{"addr":"10.0.0.9","port":80}]}`)))
 	lease, err := f.root.Grant(f.ctx, time.Hour)
 	f.ok(err)
@@ -57,7 +57,7 @@ func TestAgentWithoutABindingFindsItsClusterInItsTopics(t *testing.T) {
 	f := newFollowFixture(t)
 	own := f.endpoint
 	wrong, stranger := startOtherCluster(f)
-	key := discovery.Ref{NS: "default", Svc: "db", ID: "1"}.InstanceKey()
+	key := registry.Ref{NS: "default", Svc: "db", ID: "1"}.InstanceKey()
 	f.done(f.root.Put(f.ctx, key, []byte(`{"endpoints":[{"addr":"10.0.0.9","port":80}]}`)))
 	f.start(withHTTP + followUsed)
 	f.awaitCode("/v1/services/db", "", http.StatusOK)
@@ -72,7 +72,10 @@ func TestAgentWithoutABindingFindsItsClusterInItsTopics(t *testing.T) {
 	expectOwnHistory("only topics")
 	former, err := historyid.Parse("0123456789abcdef-0123456789abcdef")
 	f.ok(err)
-	leftover := cachefile.Head{Prefix: discovery.Prefix, Revision: 1, Time: time.Now().Add(-time.Hour), Identity: binding.Identity{Cluster: 1, History: former}}
+	leftover := cachefile.Head{
+		Prefix: registry.Prefix, Revision: 1, Time: time.Now().Add(-time.Hour),
+		Identity: binding.Identity{Cluster: 1, History: former},
+	}
 	f.done(cachefile.Write(f.path("data/"+registryFile), leftover, slices.Values([]sdk.KV{})))
 	expectOwnHistory("with an older whole copy of another cluster")
 

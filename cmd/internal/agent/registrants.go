@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -39,7 +39,7 @@ func (a *agent) hostMayRegister(key string) error {
 
 // mayFollow returns nil if the user may read the service. It is called when the user has registered
 // an alias check, which mirrors the health of that service.
-func (a *agent) mayFollow(ctx context.Context, user string, service discovery.Ref) error {
+func (a *agent) mayFollow(ctx context.Context, user string, service registry.Ref) error {
 	for _, prefix := range []string{service.InstanceKey(), service.HealthKey()} {
 		if err := a.callers.MayReadAs(ctx, user, prefix); err != nil {
 			return err

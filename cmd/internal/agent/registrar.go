@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cmd/internal/support/daemonid"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/files/textfile"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/registrar"
 )
@@ -67,7 +67,7 @@ func (p *registrarPart) validate(c *settings) error {
 	if isSidecar(c) {
 		p.cfg.Node.Name = cmp.Or(p.cfg.Node.Name, podNodeName(os.Getenv("POD_NAME")))
 	} else if isKubernetesNode(c) {
-		p.cfg.Node.Name = cmp.Or(p.cfg.Node.Name, discovery.Label(os.Getenv("NODE_NAME")))
+		p.cfg.Node.Name = cmp.Or(p.cfg.Node.Name, registry.Label(os.Getenv("NODE_NAME")))
 	}
 	if err := p.cfg.Normalize(); err != nil {
 		return err
@@ -214,7 +214,8 @@ func (p *registrarPart) status() partStatus {
 	slices.Sort(out.Problems)
 	if s.Error != "" {
 		out.Problems = append(out.Problems, s.Error)
-		if !strings.Contains(s.Error, registrar.ErrNoAddress.Error()) || strings.Contains(s.Error, discovery.ErrUntold.Error()) {
+		if !strings.Contains(s.Error, registrar.ErrNoAddress.Error()) ||
+			strings.Contains(s.Error, registry.ErrUntold.Error()) {
 			out.attribute(len(out.Problems)-1, causeConnection)
 		}
 	}

@@ -11,9 +11,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -39,7 +39,7 @@ type clashDetector struct {
 	remedy  string
 
 	scanAt   time.Time
-	scanned  []discovery.Ref
+	scanned  []registry.Ref
 	suspects map[int64]suspectLease
 	problem  atomic.Pointer[string]
 }
@@ -68,7 +68,9 @@ func (d *clashDetector) check(ctx context.Context) {
 	if err != nil {
 		return
 	}
-	records = slices.DeleteFunc(records, func(r discovery.Record) bool { return r.Lease == 0 || r.Lease == own || r.Instance.Owner != node })
+	records = slices.DeleteFunc(records, func(r registry.Record) bool {
+		return r.Lease == 0 || r.Lease == own || r.Instance.Owner != node
+	})
 	suspects, problem := map[int64]suspectLease{}, ""
 	remote := d.remoteLeases(records)
 	for _, lease := range slices.Sorted(maps.Keys(remote)) {
@@ -96,7 +98,9 @@ func (d *clashDetector) check(ctx context.Context) {
 // If the agent does not cache the registry, the detector scans the registry only once, and
 // afterwards tracks only the instances that it found. If two hosts then have the same name, only
 // the host that started later reports the clash.
-func (d *clashDetector) nodeRecords(ctx context.Context, node string, own int64) (records []discovery.Record, err error) {
+func (d *clashDetector) nodeRecords(
+	ctx context.Context, node string, own int64,
+) (records []registry.Record, err error) {
 	if c := d.catalog.Load(); c != nil {
 		snapshot := knowingNode(c, node)
 		if snapshot == nil || c.Staleness() > 0 {
@@ -115,13 +119,13 @@ func (d *clashDetector) nodeRecords(ctx context.Context, node string, own int64)
 	if len(d.suspects) == 0 {
 		return nil, nil
 	}
-	found, err := discovery.NewRegistry(discovery.RegistryConfig{Store: d.client, Workers: true}).Fetch(ctx, d.scanned...)
+	found, err := registry.New(registry.Config{Store: d.client, Workers: true}).Fetch(ctx, d.scanned...)
 	return slices.Collect(maps.Values(found)), err
 }
 
 // scan reads the node's instances. It reads the whole registry only from members that are too old
 // to select them.
-func (d *clashDetector) scan(ctx context.Context, node string, own int64) ([]discovery.Record, error) {
+func (d *clashDetector) scan(ctx context.Context, node string, own int64) ([]registry.Record, error) {
 	c, err := catalog.Open(ctx, catalog.Config{Client: d.client, Follow: catalog.FollowUsed, NoStaleStart: true})
 	if err != nil {
 		return nil, err
@@ -139,10 +143,10 @@ func (d *clashDetector) scan(ctx context.Context, node string, own int64) ([]dis
 }
 
 // foreignRecords returns the node's instances under leases other than own.
-func foreignRecords(snapshot *catalog.Snapshot, node string, own int64) (records []discovery.Record) {
+func foreignRecords(snapshot *catalog.Snapshot, node string, own int64) (records []registry.Record) {
 	for _, v := range slices.Concat(snapshot.Node(node), snapshot.NodeWorkers(node)) {
 		if v.Lease != own {
-			records = append(records, discovery.Record{Instance: v.Instance, Lease: v.Lease})
+			records = append(records, registry.Record{Instance: v.Instance, Lease: v.Lease})
 		}
 	}
 	return records
@@ -150,7 +154,7 @@ func foreignRecords(snapshot *catalog.Snapshot, node string, own int64) (records
 
 // remoteLeases finds the leases that have no instance at an address of this host. It maps each such
 // lease to the address of one of its instances.
-func (d *clashDetector) remoteLeases(records []discovery.Record) map[int64]string {
+func (d *clashDetector) remoteLeases(records []registry.Record) map[int64]string {
 	if len(records) == 0 {
 		return nil
 	}
@@ -176,7 +180,7 @@ func (d *clashDetector) remoteLeases(records []discovery.Record) map[int64]strin
 	return remote
 }
 
-func addressOf(in *discovery.Instance) string {
+func addressOf(in *registry.Instance) string {
 	if len(in.Endpoints) > 0 {
 		return in.Endpoints[0].Addr
 	}

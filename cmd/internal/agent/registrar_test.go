@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/server"
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -85,8 +85,8 @@ func TestOtherHostWithTheSameNodeNameIsReported(t *testing.T) {
 
 func TestStatusNamesWhatKeepsAServiceOutOfTraffic(t *testing.T) {
 	f := newFixture(t)
-	f.ok(discovery.NewRegistry(discovery.RegistryConfig{Store: f.root}).Register(f.ctx, 0, discovery.Registration{
-		Instance: discovery.Instance{Svc: "taken", ID: "h1-taken", Owner: "h2", Worker: true},
+	f.ok(registry.New(registry.Config{Store: f.root}).Register(f.ctx, 0, registry.Registration{
+		Instance: registry.Instance{Svc: "taken", ID: "h1-taken", Owner: "h2", Worker: true},
 	}))
 	f.ok(os.MkdirAll(f.path("data"), 0o700))
 	for _, name := range []string{"lease.json", "api-services.json"} {
@@ -179,7 +179,7 @@ func TestSidecarRegistersItsValidServicesUnderThePodsName(t *testing.T) {
 	var err error
 	f.agent, err = f.open()
 	f.ok(err)
-	f.awaitStored(discovery.Label(pod)+"-shop-web", "!/db/", "!/job/")
+	f.awaitStored(registry.Label(pod)+"-shop-web", "!/db/", "!/job/")
 	f.awaitProblem(podSource, "htp")
 	f.awaitProblem(podSource, `service "job"`)
 
@@ -195,20 +195,24 @@ func TestAliasFollowsServicesOfOtherHosts(t *testing.T) {
 	for name, settings := range map[string]string{"with a catalog": withHTTP, "without": ""} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
-			for id, status := range map[string]discovery.Status{"a": discovery.StatusPassing, "b": discovery.StatusWarning, "c": discovery.StatusCritical} {
-				f.ok(discovery.NewRegistry(discovery.RegistryConfig{Store: f.root}).Register(f.ctx, 0, discovery.Registration{
-					Instance: discovery.Instance{Svc: "db", ID: id, Worker: true}, Health: &discovery.Health{Status: status},
+			for id, status := range map[string]registry.Status{
+				"a": registry.StatusPassing, "b": registry.StatusWarning, "c": registry.StatusCritical,
+			} {
+				f.ok(registry.New(registry.Config{Store: f.root}).Register(f.ctx, 0, registry.Registration{
+					Instance: registry.Instance{Svc: "db", ID: id, Worker: true},
+					Health:   &registry.Health{Status: status},
 				}))
 			}
 			f.start(settings)
 			f.awaitReady()
 			alias := aliasPart{f.agent}
-			for target, want := range map[string]discovery.Status{
-				"db": discovery.StatusPassing, "DB.default/b": discovery.StatusWarning, "db/c": discovery.StatusCritical,
-				"db/nosuch": discovery.StatusCritical, "db.other": discovery.StatusCritical, "no_such": discovery.StatusCritical,
+			for target, want := range map[string]registry.Status{
+				"db": registry.StatusPassing, "DB.default/b": registry.StatusWarning, "db/c": registry.StatusCritical,
+				"db/nosuch": registry.StatusCritical, "db.other": registry.StatusCritical,
+				"no_such": registry.StatusCritical,
 			} {
 				f.await(target+" is "+want.String(), func() bool {
-					got := alias.probe(f.ctx, discovery.Check{Target: target})
+					got := alias.probe(f.ctx, registry.Check{Target: target})
 					return got.Status == want && !got.Undecided
 				})
 			}
@@ -216,7 +220,7 @@ func TestAliasFollowsServicesOfOtherHosts(t *testing.T) {
 			f.await("an outage decides nothing", func() bool {
 				ctx, cancel := context.WithTimeout(f.ctx, 50*time.Millisecond)
 				defer cancel()
-				return alias.probe(ctx, discovery.Check{Target: "db"}).Undecided
+				return alias.probe(ctx, registry.Check{Target: "db"}).Undecided
 			})
 		})
 	}
@@ -226,8 +230,8 @@ func TestAliasThatMayNotBeReadFails(t *testing.T) {
 	f := newFixture(t)
 	f.enableAuth()
 	f.start(withHTTP + "user: nobody\npassword-file: $DIR/nobody.pw\n")
-	got := (&aliasPart{f.agent}).probe(f.ctx, discovery.Check{Target: "db"})
-	if got.Undecided || got.Status != discovery.StatusCritical || !strings.Contains(got.Output, "grant") {
+	got := (&aliasPart{f.agent}).probe(f.ctx, registry.Check{Target: "db"})
+	if got.Undecided || got.Status != registry.StatusCritical || !strings.Contains(got.Output, "grant") {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -9,10 +9,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/process/config"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -114,7 +114,7 @@ func (a *agent) checkRemovals(next *settings) error {
 	if dir == nil || dir.dir == nil || services == nil {
 		return nil
 	}
-	kept := map[discovery.Ref]bool{}
+	kept := map[registry.Ref]bool{}
 	for _, s := range services.cfg.Services {
 		ref, _ := a.registrar.Vet("", s) // only the name is needed
 		kept[ref] = true

@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar/source"
 )
 
@@ -125,7 +125,7 @@ func TestAReloadMovesAServiceToTheDirectoryDespiteABadFile(t *testing.T) {
 	f.start(setting + web)
 	r := f.agent.registrar
 	for key := range r.Checks() {
-		if err := r.Report(key, discovery.StatusPassing, ""); err != nil {
+		if err := r.Report(key, registry.StatusPassing, ""); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -133,7 +133,7 @@ func TestAReloadMovesAServiceToTheDirectoryDespiteABadFile(t *testing.T) {
 	f.configure(setting + "services: []\n")
 	f.wantFailure("only in part", "reload")
 	f.awaitProblem(reloadPart, "bad.yaml")
-	if s := r.Services(); len(s) != 1 || s[0].Source != source.DirName || s[0].Status() != discovery.StatusPassing {
+	if s := r.Services(); len(s) != 1 || s[0].Source != source.DirName || s[0].Status() != registry.StatusPassing {
 		t.Fatalf("got %+v, want a passing service from the directory", s)
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/redact"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/source"
 )
@@ -174,10 +174,10 @@ func isSidecar(c *settings) bool {
 
 // podNodeName returns a pod's name, mapped to a unique DNS label if it has dots or is too long.
 func podNodeName(pod string) string {
-	if len(pod) <= discovery.MaxLabel && !strings.Contains(pod, ".") {
+	if len(pod) <= registry.MaxLabel && !strings.Contains(pod, ".") {
 		return pod
 	}
-	return discovery.Label(pod)
+	return registry.Label(pod)
 }
 
 func (p *podPart) declare(s *schema) {
@@ -215,7 +215,7 @@ func (p *podPart) start(_ context.Context, a *agent) error {
 // and the errors of the invalid ones.
 func (p *podPart) register(from *podPart) (accepted int, err error) {
 	var services []registrar.ServiceConfig
-	seen, err := map[discovery.Ref]bool{}, from.invalid
+	seen, err := map[registry.Ref]bool{}, from.invalid
 	for _, s := range from.services {
 		switch ref, invalid := p.agent.registrar.Vet(podSource, s); {
 		case invalid != nil:

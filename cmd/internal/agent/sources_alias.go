@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -20,35 +20,39 @@ func (*aliasPart) declare(*schema) {}
 
 func (p *aliasPart) start(_ context.Context, a *agent) error {
 	p.agent = a
-	a.registrar.Provide(discovery.CheckAlias, p.probe)
+	a.registrar.Provide(registry.CheckAlias, p.probe)
 	return nil
 }
 
-func (p *aliasPart) probe(ctx context.Context, c discovery.Check) probe.Result {
+func (p *aliasPart) probe(ctx context.Context, c registry.Check) probe.Result {
 	name, id, one := strings.Cut(strings.ToLower(c.Target), "/")
-	ns, svc, err := discovery.ParseService(name)
+	ns, svc, err := registry.ParseService(name)
 	if err != nil {
-		ns, svc = discovery.DefaultNamespace, discovery.Label(name)
+		ns, svc = registry.DefaultNamespace, registry.Label(name)
 	}
 	service, err := p.lookUp(ctx, ns, svc)
 	switch {
 	case errors.Is(err, sdk.ErrPermissionDenied):
 		// Report a failure, because an undecided result would leave the check at its last status
 		// forever.
-		return probe.Result{Status: discovery.StatusCritical, Output: fmt.Sprintf("cannot look up %s: grant the agent's user read permission on %s", c.Target, discovery.Prefix)}
+		return probe.Result{
+			Status: registry.StatusCritical,
+			Output: fmt.Sprintf("cannot look up %s: grant the agent's user read permission on %s",
+				c.Target, registry.Prefix),
+		}
 	case err != nil: // the registry is unreachable, so the service's health is unknown
 		return probe.Result{Undecided: true, Output: fmt.Sprintf("cannot look up %s: %v", c.Target, err)}
 	case service == nil:
-		return probe.Result{Status: discovery.StatusCritical, Output: c.Target + " is not registered", NotFound: true}
+		return probe.Result{Status: registry.StatusCritical, Output: c.Target + " is not registered", NotFound: true}
 	}
-	best, provisional := discovery.StatusCritical, false
+	best, provisional := registry.StatusCritical, false
 	for _, v := range service.WithWorkers() {
 		if one && v.Instance.ID != id {
 			continue
 		}
-		provisional = provisional || (v.Status == discovery.StatusCritical && v.Health.FailsProvisionally())
-		if v.Status.Serving() && best != discovery.StatusPassing {
-			best = discovery.StatusPassing // suspicion only moves traffic
+		provisional = provisional || (v.Status == registry.StatusCritical && v.Health.FailsProvisionally())
+		if v.Status.Serving() && best != registry.StatusPassing {
+			best = registry.StatusPassing // suspicion only moves traffic
 			if v.Health != nil {
 				best = v.Health.Status
 			}
@@ -71,6 +75,6 @@ func (p *aliasPart) lookUp(ctx context.Context, ns, svc string) (*catalog.Servic
 		}
 		return snapshot.Service(ns, svc), nil
 	}
-	records, rev, err := discovery.NewRegistry(discovery.RegistryConfig{Store: p.agent.client, Workers: true}).List(ctx, ns, svc)
+	records, rev, err := registry.New(registry.Config{Store: p.agent.client, Workers: true}).List(ctx, ns, svc)
 	return catalog.FromRecords(rev, records).Service(ns, svc), err
 }

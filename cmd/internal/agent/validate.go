@@ -12,13 +12,13 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/base/termescape"
-	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/process/config"
 	"github.com/musterhq/muster/internal/process/systemd"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/source"
 	"github.com/musterhq/muster/registrar/template"
@@ -145,7 +145,7 @@ func checkServiceFiles(ctx context.Context, dir string, cfg registrar.Config, wa
 	cfg.Lease.File, cfg.Node.Addr = "", "127.0.0.1"
 	r, err := registrar.Open(ctx, cfg, registrar.Options{
 		Store: registrar.NewStore(client),
-		Probe: func(context.Context, discovery.Check) probe.Result { return probe.Result{Undecided: true} },
+		Probe: func(context.Context, registry.Check) probe.Result { return probe.Result{Undecided: true} },
 	})
 	if err != nil {
 		return err

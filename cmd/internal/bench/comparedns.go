@@ -14,8 +14,8 @@ import (
 	"github.com/miekg/dns"
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -150,13 +150,14 @@ func registerWeb(ctx context.Context, endpoint string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, client.Close()) }()
-	var all []discovery.Registration
+	var all []registry.Registration
 	for i, ip := range webInstances {
-		all = append(all, discovery.Registration{Instance: discovery.Instance{
-			NS: discovery.DefaultNamespace, Svc: "web", ID: fmt.Sprintf("web-%d", i), Endpoints: []discovery.Endpoint{{Name: "http", Addr: ip, Port: 80}},
+		all = append(all, registry.Registration{Instance: registry.Instance{
+			NS: registry.DefaultNamespace, Svc: "web", ID: fmt.Sprintf("web-%d", i),
+			Endpoints: []registry.Endpoint{{Name: "http", Addr: ip, Port: 80}},
 		}})
 	}
-	return discovery.NewRegistry(discovery.RegistryConfig{Store: client}).Register(ctx, 0, all...)
+	return registry.New(registry.Config{Store: client}).Register(ctx, 0, all...)
 }
 
 // newCoreDNS prepares a CoreDNS server with a zone file that holds the same records as Muster.

@@ -13,7 +13,7 @@ import (
 	"github.com/miekg/dns"
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -49,7 +49,7 @@ including the stored record and the catalog; it requires a member with --enable-
 	f := cmd.Flags()
 	f.StringSliceVar(&l.o.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "server endpoints, assigned to connections round-robin")
 	f.StringVar(&l.server, "server", "127.0.0.1:8600", "address of the DNS server")
-	f.StringVar(&l.zone, "zone", discovery.DefaultZone, "DNS zone of the registry")
+	f.StringVar(&l.zone, "zone", registry.DefaultZone, "DNS zone of the registry")
 	f.IntVar(&l.o.conns, "conns", 10, "number of connections, shared by the watchers")
 	l.o.addRunFlags(f, 1000, "sequential registrations")
 	f.IntVar(&l.instances, "instances", 100_000, "number of instances to preload")
@@ -72,22 +72,22 @@ func (l *registryLoad) run(cmd *cobra.Command) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, l.client(0).Revoke(context.WithoutCancel(ctx), lease.ID)) }()
-	store := &discovery.Noted{Store: l.client(0)}
-	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: store, Naming: discovery.Naming{Zone: l.zone}})
+	store := &registry.Noted{Store: l.client(0)}
+	reg := registry.New(registry.Config{Store: store, Naming: registry.Naming{Zone: l.zone}})
 
 	before := l.heap(ctx)
-	if err := l.fill(ctx, registry, lease.ID); err != nil {
+	if err := l.fill(ctx, reg, lease.ID); err != nil {
 		return err
 	}
 	after := l.heap(ctx)
-	answered, err := l.measureDNS(ctx, registry, lease.ID)
+	answered, err := l.measureDNS(ctx, reg, lease.ID)
 	if err != nil {
 		return err
 	}
 	if after > 0 && before > 0 {
 		answered.Note = fmt.Sprintf("with %d instances preloaded, each of which uses %.0f bytes of the member's heap", l.instances, (after-before)/float64(l.instances))
 	}
-	notified, err := l.measureWatchers(ctx, registry, store, lease.ID)
+	notified, err := l.measureWatchers(ctx, reg, store, lease.ID)
 	if err != nil {
 		return err
 	}
@@ -119,22 +119,24 @@ func (l *registryLoad) heap(ctx context.Context) float64 {
 }
 
 // benchInstance returns a registration for an instance on one of 2,000 hosts, chosen by n.
-func benchInstance(svc, id string, n int) discovery.Registration {
+func benchInstance(svc, id string, n int) registry.Registration {
 	host := n % 2000
-	return discovery.Registration{Instance: discovery.Instance{
+	return registry.Registration{Instance: registry.Instance{
 		NS: "bench", Svc: svc, ID: id, Node: fmt.Sprintf("h-%d", host), Version: "1.4.2", Tags: []string{"v2"}, Owner: "bench",
-		Endpoints: []discovery.Endpoint{{Name: "http", Addr: fmt.Sprintf("10.1.%d.%d", host/250, 1+host%250), Port: uint32(1 + n%65535)}}, //nolint:gosec // in range
+		Endpoints: []registry.Endpoint{
+			{Name: "http", Addr: fmt.Sprintf("10.1.%d.%d", host/250, 1+host%250), Port: uint32(1 + n%65535)},
+		}, //nolint:gosec // in range
 	}}
 }
 
-func (l *registryLoad) fill(ctx context.Context, registry *discovery.Registry, lease int64) error {
+func (l *registryLoad) fill(ctx context.Context, reg *registry.Registry, lease int64) error {
 	const batch = 1024
 	for i := 0; i < l.instances; {
-		regs := make([]discovery.Registration, 0, batch)
+		regs := make([]registry.Registration, 0, batch)
 		for ; i < l.instances && len(regs) < batch; i++ {
 			regs = append(regs, benchInstance(fmt.Sprintf("svc-%d", i/l.perService), fmt.Sprintf("i-%d", i), i))
 		}
-		if err := registry.Register(ctx, lease, regs...); err != nil {
+		if err := reg.Register(ctx, lease, regs...); err != nil {
 			return err
 		}
 	}
@@ -142,7 +144,7 @@ func (l *registryLoad) fill(ctx context.Context, registry *discovery.Registry, l
 }
 
 // measureDNS registers instances of new services, and queries DNS until each instance appears.
-func (l *registryLoad) measureDNS(ctx context.Context, registry *discovery.Registry, lease int64) (*result, error) {
+func (l *registryLoad) measureDNS(ctx context.Context, reg *registry.Registry, lease int64) (*result, error) {
 	client := dns.Client{Timeout: time.Second}
 	conn, err := client.DialContext(ctx, l.server)
 	if err != nil {
@@ -154,7 +156,7 @@ func (l *registryLoad) measureDNS(ctx context.Context, registry *discovery.Regis
 			svc := fmt.Sprintf("new-%d", n)
 			question := new(dns.Msg).SetQuestion(svc+".bench.svc."+dns.Fqdn(l.zone), dns.TypeA)
 			began := time.Now()
-			if err := registry.Register(ctx, lease, benchInstance(svc, "one", n)); err != nil {
+			if err := reg.Register(ctx, lease, benchInstance(svc, "one", n)); err != nil {
 				l.fail(ctx, err)
 				return
 			}
@@ -175,9 +177,11 @@ func (l *registryLoad) measureDNS(ctx context.Context, registry *discovery.Regis
 
 // measureWatchers repeatedly changes a watched service. Each change waits until all watchers have
 // received the previous one.
-func (l *registryLoad) measureWatchers(ctx context.Context, registry *discovery.Registry, store *discovery.Noted, lease int64) (*result, error) {
+func (l *registryLoad) measureWatchers(
+	ctx context.Context, reg *registry.Registry, store *registry.Noted, lease int64,
+) (*result, error) {
 	l.o.total = l.updateCount * l.watchers
-	prefix := discovery.Ref{NS: "bench", Svc: "watched"}.InstanceKey()
+	prefix := registry.Ref{NS: "bench", Svc: "watched"}.InstanceKey()
 	var began, notified atomic.Int64
 	all := make(chan struct{}, 1)
 	var watchers, ready sync.WaitGroup
@@ -187,7 +191,7 @@ func (l *registryLoad) measureWatchers(ctx context.Context, registry *discovery.
 	change := func(ctx context.Context, n int) {
 		notified.Store(0)
 		began.Store(int64(time.Since(l.base)))
-		if err := registry.Register(ctx, lease, benchInstance("watched", "one", n)); err != nil {
+		if err := reg.Register(ctx, lease, benchInstance("watched", "one", n)); err != nil {
 			l.fail(ctx, err)
 			return
 		}
@@ -197,7 +201,7 @@ func (l *registryLoad) measureWatchers(ctx context.Context, registry *discovery.
 		}
 	}
 	return l.measure(ctx, "discovery: until watchers know", func(ctx context.Context) error {
-		if err := registry.Register(ctx, lease, benchInstance("watched", "one", 0)); err != nil {
+		if err := reg.Register(ctx, lease, benchInstance("watched", "one", 0)); err != nil {
 			return err
 		}
 		rev := store.Rev

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // author appears in `explain` as the operator who drained a host.
@@ -93,8 +93,8 @@ func (s *site) drainHost(ctx context.Context) error {
 
 	return s.disturbHost("Drained host %s", func(h *host) error {
 		h.drained = true // even a write that times out may take effect
-		drain := discovery.Override{Admin: discovery.AdminDrain, By: author, Reason: "planned maintenance"}
-		if _, err := discovery.SetNodeOverride(ctx, s.store, h.name, drain, discovery.DefaultOverride); err != nil {
+		drain := registry.Override{Admin: registry.AdminDrain, By: author, Reason: "planned maintenance"}
+		if _, err := registry.SetNodeOverride(ctx, s.store, h.name, drain, registry.DefaultOverride); err != nil {
 			return fmt.Errorf("cannot drain %s: %w", h.name, err)
 		}
 		return nil
@@ -141,7 +141,7 @@ func (s *site) resume(ctx context.Context, h *host) error {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 
-	if _, err := discovery.EndNodeOverride(ctx, s.store, h.name, author, ""); err != nil {
+	if _, err := registry.EndNodeOverride(ctx, s.store, h.name, author, ""); err != nil {
 		return err
 	}
 	h.drained = false
@@ -150,7 +150,7 @@ func (s *site) resume(ctx context.Context, h *host) error {
 	if instance == nil {
 		return nil
 	}
-	_, err := discovery.EndOverride(ctx, s.store, instance.Instance.Ref(), author, "")
+	_, err := registry.EndOverride(ctx, s.store, instance.Instance.Ref(), author, "")
 	return err
 }
 

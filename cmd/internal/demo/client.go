@@ -10,8 +10,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const (
@@ -69,7 +69,7 @@ func (c *client) run(ctx context.Context) {
 // lookUp returns the service's sorted addresses, or nil if the query fails. The hosts share one IP
 // address, so it asks for their ports.
 func (c *client) lookUp(ctx context.Context) (addrs []string) {
-	query := new(dns.Msg).SetQuestion(dns.Fqdn(serviceName+".svc."+discovery.DefaultZone), dns.TypeSRV)
+	query := new(dns.Msg).SetQuestion(dns.Fqdn(serviceName+".svc."+registry.DefaultZone), dns.TypeSRV)
 	query.SetEdns0(dns.DefaultMsgSize, false)
 	reply, err := dns.ExchangeContext(ctx, query, c.dnsAddr)
 	if err != nil {

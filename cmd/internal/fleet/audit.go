@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // audit accounts for a plan's changes. It returns an error unless the members store the last version
@@ -29,11 +29,12 @@ func (f *fleet) audit(ctx context.Context, changes []change) error {
 }
 
 func (f *fleet) auditStore(ctx context.Context, changes []change) error {
-	changed := map[discovery.Ref]instance{}
+	changed := map[registry.Ref]instance{}
 	for _, c := range changes {
 		changed[c.Instance.ref()] = c.Instance
 	}
-	stored, err := discovery.NewRegistry(discovery.RegistryConfig{Store: f.members.admin}).Fetch(ctx, slices.Collect(maps.Keys(changed))...)
+	stored, err := registry.New(registry.Config{Store: f.members.admin}).Fetch(ctx,
+		slices.Collect(maps.Keys(changed))...)
 	if err != nil {
 		return err
 	}

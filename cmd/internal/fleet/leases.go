@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -20,11 +20,11 @@ func (c *members) healthyLeases(ctx context.Context, since int64) (healthy map[i
 		healthy[id] = true
 	}
 	exclude := func(mark string) {
-		if id, ok := discovery.ParseSuspect(mark); ok {
+		if id, ok := registry.ParseSuspect(mark); ok {
 			delete(healthy, id)
 		}
 	}
-	suspects, err := c.admin.Get(ctx, discovery.SuspectMark, sdk.WithPrefix())
+	suspects, err := c.admin.Get(ctx, registry.SuspectMark, sdk.WithPrefix())
 	if err != nil {
 		return nil, 0, err
 	}
@@ -50,7 +50,8 @@ func (c *members) replayMarks(ctx context.Context, first, last int64, visit func
 			}
 		}
 	}()
-	for batch, err := range c.admin.Watch(ctx, discovery.SuspectMark, sdk.WithPrefix(), sdk.WithRev(first), sdk.WithProgressOn(ask)) {
+	for batch, err := range c.admin.Watch(ctx, registry.SuspectMark,
+		sdk.WithPrefix(), sdk.WithRev(first), sdk.WithProgressOn(ask)) {
 		if err != nil || batch.Progress && batch.Header.Revision >= last {
 			return err
 		}

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cmd/internal/agent"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 )
 
@@ -66,7 +66,7 @@ func (h *lightClient) start() (ready bool, err error) {
 func (h *lightClient) require(ctx context.Context) error {
 	var topics []catalog.Topic
 	for _, s := range h.spec.Used {
-		topics = append(topics, catalog.ServiceTopic(discovery.DefaultNamespace, s.String()))
+		topics = append(topics, catalog.ServiceTopic(registry.DefaultNamespace, s.String()))
 	}
 	_, err := h.agent.Load().Catalog().Require(ctx, topics...)
 	return err
@@ -120,14 +120,14 @@ func (h *lightClient) matches(want map[service]digest) bool {
 		return false
 	}
 	for _, s := range h.spec.Used {
-		if !snapshot.Knows(catalog.ServiceTopic(discovery.DefaultNamespace, s.String())) {
+		if !snapshot.Knows(catalog.ServiceTopic(registry.DefaultNamespace, s.String())) {
 			ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
 			_ = h.require(ctx) // the next round sees the result
 			cancel()
 			return false
 		}
 		var got digest
-		if view := snapshot.Service(discovery.DefaultNamespace, s.String()); view != nil {
+		if view := snapshot.Service(registry.DefaultNamespace, s.String()); view != nil {
 			for _, v := range view.Instances {
 				if v.Serving && !v.Suspect {
 					got.add(int(v.Instance.Endpoints[0].Port))

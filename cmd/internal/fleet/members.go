@@ -19,9 +19,9 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -165,27 +165,28 @@ func (c *members) token(ctx context.Context, name string, flags ...string) (stri
 
 // register registers or changes instances that no agent maintains.
 func (c *members) register(ctx context.Context, versions truth) error {
-	var list []discovery.Registration
+	var list []registry.Registration
 	for i, version := range versions {
 		list = append(list, registrationOf(i, version))
 	}
-	return discovery.NewRegistry(discovery.RegistryConfig{Store: c.admin}).Register(ctx, c.lease, list...)
+	return registry.New(registry.Config{Store: c.admin}).Register(ctx, c.lease, list...)
 }
 
-func registrationOf(i instance, version int) discovery.Registration {
+func registrationOf(i instance, version int) registry.Registration {
 	node, addr := externalHost(i)
-	return discovery.Registration{Instance: discovery.Instance{
+	return registry.Registration{Instance: registry.Instance{
 		Svc: i.Service.String(), ID: i.id(), Node: node, Tags: []string{"v2"},
-		Endpoints: []discovery.Endpoint{{Name: "http", Addr: addr, Port: uint32(i.port(version))}},
+		Endpoints: []registry.Endpoint{{Name: "http", Addr: addr, Port: uint32(i.port(version))}},
 	}}
 }
 
 // imitateAgent adds the fields that an agent would have set.
-func imitateAgent(r *discovery.Registration, started time.Time, checks bool) {
+func imitateAgent(r *registry.Registration, started time.Time, checks bool) {
 	r.Instance.Owner, r.Instance.Epoch, r.Instance.Source = r.Instance.Node, uint64(started.UnixMilli()), "flags"
 	if checks {
-		r.Health = &discovery.Health{
-			Status: discovery.StatusPassing, SinceUnixMS: started.UnixMilli(), Checks: map[string]discovery.Status{"ttl": discovery.StatusPassing},
+		r.Health = &registry.Health{
+			Status: registry.StatusPassing, SinceUnixMS: started.UnixMilli(),
+			Checks: map[string]registry.Status{"ttl": registry.StatusPassing},
 		}
 	}
 }

@@ -10,9 +10,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/pulse"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 )
 
@@ -118,8 +118,8 @@ func (h *wireHost) keepAlive(ctx context.Context, c *wireConn) (ttl int64, err e
 	return ttl, err
 }
 
-func (i instance) ref() discovery.Ref {
-	return discovery.Ref{NS: discovery.DefaultNamespace, Svc: i.Service.String(), ID: i.id()}
+func (i instance) ref() registry.Ref {
+	return registry.Ref{NS: registry.DefaultNamespace, Svc: i.Service.String(), ID: i.id()}
 }
 
 func opGet(key string) *pb.RequestOp {

@@ -13,10 +13,10 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A wireView follows the services that a wire host uses. It is safe for concurrent use.
@@ -109,7 +109,7 @@ func (v *wireView) require() error {
 	defer v.mu.Unlock()
 	var r follow.Request
 	for _, s := range v.host.spec.Used {
-		if t := (follow.Topic{Kind: follow.ServiceTopic, NS: discovery.DefaultNamespace, Name: s.String()}); v.add(t) {
+		if t := (follow.Topic{Kind: follow.ServiceTopic, NS: registry.DefaultNamespace, Name: s.String()}); v.add(t) {
 			r.Subscribe = append(r.Subscribe, follow.Subscription{Topic: t})
 		}
 	}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/server"
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
 )
 
@@ -22,7 +22,7 @@ import (
 func BenchmarkMillion(b *testing.B) {
 	m := startMember(b)
 	for batch := range slices.Chunk(rand.Perm(1_000_000), 100) {
-		ref := discovery.Ref{NS: "default", Svc: fmt.Sprint("s", slices.Min(batch)), ID: "a"}
+		ref := registry.Ref{NS: "default", Svc: fmt.Sprint("s", slices.Min(batch)), ID: "a"}
 		ops := []clientv3.Op{
 			clientv3.OpPut(ref.InstanceKey(), record, clientv3.WithLease(must.Get(m.Grant(b.Context(), 3600)).ID)),
 		}

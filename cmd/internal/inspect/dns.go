@@ -11,8 +11,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/dnsserver/records"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
@@ -73,14 +73,15 @@ func (a *API) resolve(ctx context.Context, q *query) (any, error) {
 
 // readsAllNames reports whether the caller may read all the keys that DNS answers are built from.
 func (r *reader) readsAllNames() bool {
-	return r.readable(prefix(discovery.Prefix)) && r.readable(prefix(linkstate.Prefix)) && r.readable(prefix(records.Prefix))
+	return r.readable(prefix(registry.Prefix)) &&
+		r.readable(prefix(linkstate.Prefix)) && r.readable(prefix(records.Prefix))
 }
 
 // visibleRecords returns a filter for the DNS answers about a service. The name argument is the
 // service's DNS name. Through a policy or a host name, an answer can include data from other
 // services, other data centres and static records. A caller who cannot read all of those sees only
 // the records derived from keys that the caller may read.
-func (r *reader) visibleRecords(ref discovery.Ref, name, zone string) func(dns.RR) bool {
+func (r *reader) visibleRecords(ref registry.Ref, name, zone string) func(dns.RR) bool {
 	if r.readsAllNames() {
 		return func(dns.RR) bool { return true }
 	}
@@ -92,7 +93,7 @@ func (r *reader) visibleRecords(ref discovery.Ref, name, zone string) func(dns.R
 		}
 		for rec := range r.at.Live(prefix(below)) {
 			id := string(rec.Key()[len(below):])
-			in, _ := discovery.DecodeInstance(discovery.Ref{NS: ref.NS, Svc: ref.Svc, ID: id}, rec.Value())
+			in, _ := registry.DecodeInstance(registry.Ref{NS: ref.NS, Svc: ref.Svc, ID: id}, rec.Value())
 			known[id+"."+ref.Svc+"."+ref.NS+".svc."+suffix] = true
 			for _, e := range in.Endpoints {
 				known[hostKey(e.Addr)] = true
@@ -101,8 +102,8 @@ func (r *reader) visibleRecords(ref discovery.Ref, name, zone string) func(dns.R
 		}
 	}
 	add(linkstate.Reserved, zone)
-	key := discovery.ServiceKey(ref.NS, ref.Svc)
-	policy, _ := discovery.DecodeService(ref.NS, ref.Svc, r.at.Get([]byte(key)).Value())
+	key := registry.ServiceKey(ref.NS, ref.Svc)
+	policy, _ := registry.DecodeService(ref.NS, ref.Svc, r.at.Get([]byte(key)).Value())
 	if r.readable(point(key)) {
 		known[hostKey(policy.ExternalName)] = true
 	}

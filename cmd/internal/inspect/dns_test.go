@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/server"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
 )
 
@@ -20,12 +20,16 @@ func (f fixedCatalog) Snapshot() *catalog.Snapshot { return f.snap }
 func (fixedCatalog) Staleness() time.Duration      { return 0 }
 
 func TestDNSShowsOnlyWhatTheCallerMayRead(t *testing.T) {
-	instance := func(svc, addr string) discovery.Instance {
-		return discovery.Instance{NS: "default", Svc: svc, ID: "a", Endpoints: []discovery.Endpoint{{Addr: addr, Port: 80}}}
+	instance := func(svc, addr string) registry.Instance {
+		return registry.Instance{
+			NS: "default", Svc: svc, ID: "a", Endpoints: []registry.Endpoint{{Addr: addr, Port: 80}},
+		}
 	}
-	instances := []discovery.Instance{instance("web", "10.0.0.1"), instance("vault", "10.0.0.99"), instance("spy", "vault.svc.muster.internal")}
+	instances := []registry.Instance{
+		instance("web", "10.0.0.1"), instance("vault", "10.0.0.99"), instance("spy", "vault.svc.muster.internal"),
+	}
 	instances = append(instances, instance("guess", "none.svc.muster.internal"))
-	policy := discovery.Service{NS: "default", Name: "outside", ExternalName: "hidden.example"}
+	policy := registry.Service{NS: "default", Name: "outside", ExternalName: "hidden.example"}
 	names := must.Get(dnsserver.Open(t.Context(), dnsserver.Config{
 		Listen: "127.0.0.1:0", Source: fixedCatalog{catalog.NewSnapshot(7, instances...).WithPolicy(policy)},
 	}))
@@ -38,8 +42,8 @@ func TestDNSShowsOnlyWhatTheCallerMayRead(t *testing.T) {
 	for _, in := range instances {
 		m.put(in.Ref().InstanceKey(), string(in.Encode()))
 	}
-	m.put(discovery.ServiceKey(policy.NS, policy.Name), string(policy.Encode()))
-	grant := func(svc string) string { return discovery.Ref{NS: "default", Svc: svc}.InstanceKey() }
+	m.put(registry.ServiceKey(policy.NS, policy.Name), string(policy.Encode()))
+	grant := func(svc string) string { return registry.Ref{NS: "default", Svc: svc}.InstanceKey() }
 	root, ann := m.enableUsers(grant("web"), grant("spy"), grant("outside"), grant("guess"))
 	for _, c := range []struct {
 		service, text string

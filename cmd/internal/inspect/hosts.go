@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cmd/internal/inspect/explain"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/diagnosis/hosts"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 type hostList struct {
@@ -171,7 +171,7 @@ func (a *API) summarizeHosts(ctx context.Context, r *reader, list ...hosts.Host)
 	var live []*hosts.Summary
 	for i, h := range list {
 		var override []byte
-		if key := discovery.NodeOverrideKey(h.Name); r.readable(point(key)) {
+		if key := registry.NodeOverrideKey(h.Name); r.readable(point(key)) {
 			override = r.at.Get([]byte(key)).Value()
 		}
 		summaries[i] = h.Summarize(override)

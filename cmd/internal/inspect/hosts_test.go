@@ -10,9 +10,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/diagnosis/hosts"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
 )
 
@@ -21,7 +21,10 @@ func putHostOp(name string, h hostrecord.Host) clientv3.Op {
 }
 
 func putInstanceOp(node, svc string, lease clientv3.LeaseID) clientv3.Op {
-	in := discovery.Instance{NS: "default", Svc: svc, ID: node, Node: node, Owner: node, Endpoints: []discovery.Endpoint{{Addr: "10.9.9.9", Port: 80}}}
+	in := registry.Instance{
+		NS: "default", Svc: svc, ID: node, Node: node, Owner: node,
+		Endpoints: []registry.Endpoint{{Addr: "10.9.9.9", Port: 80}},
+	}
 	return clientv3.OpPut(in.Ref().InstanceKey(), string(in.Encode()), clientv3.WithLease(lease))
 }
 
@@ -57,14 +60,14 @@ func TestHostsAreListedSearchedAndShown(t *testing.T) {
 	t.Parallel()
 	m := startMember(t)
 	lease, then := must.Get(m.Grant(t.Context(), 3600)).ID, time.Unix(1e9, 0).UTC()
-	drain := discovery.Override{Admin: discovery.AdminDrain, Reason: "kernel"}
+	drain := registry.Override{Admin: registry.AdminDrain, Reason: "kernel"}
 	m.commit(
 		putHostOp("busy", hostrecord.Host{Lease: int64(lease), Addr: "10.0.0.1", Release: "v0.4.0"}), putInstanceOp("busy", "web", lease), putInstanceOp("busy", "db", lease),
 		putHostOp("idle", hostrecord.Host{Lease: int64(lease), Addr: "10.0.0.2", Release: "v0.5.0-RC1"}),
 		putHostOp("dead", hostrecord.Host{Lost: then, LastContact: then.Add(-time.Minute), Services: []string{"mail"}}),
 		putHostOp("pod", hostrecord.Host{Left: then}),
 		clientv3.OpPut(hostrecord.HostKey("junk"), "\x1b["),
-		putInstanceOp("old", "web", lease), clientv3.OpPut(discovery.NodeOverrideKey("old"), string(drain.Encode())),
+		putInstanceOp("old", "web", lease), clientv3.OpPut(registry.NodeOverrideKey("old"), string(drain.Encode())),
 	)
 	m.awaitServing("busy", 2)
 	expect(t, "6 [busy:up dead:lost idle:up junk:unknown old:up pod:left]", m.listHosts(""))
@@ -86,7 +89,7 @@ func TestHostsAreListedSearchedAndShown(t *testing.T) {
 	expect(t, "true", get[hostDetails](m, "host?name=junk").Host.Malformed != "")
 	expect(t, "refused.no_host", get[ErrorBody](m, "host?name=none").Kind)
 
-	_, ann := m.enableUsers(discovery.Ref{NS: "default", Svc: "web"}.InstanceKey())
+	_, ann := m.enableUsers(registry.Ref{NS: "default", Svc: "web"}.InstanceKey())
 	expect(t, "2 [busy:up old:up]", ann.listHosts(""))
 	expect(t, "2", len(get[hostList](ann, "hosts").Missing))
 	for _, search := range []string{"db", "v0.4", "10.0.0.1"} {
@@ -121,14 +124,14 @@ func TestHostTimeline(t *testing.T) {
 
 	h := hostrecord.Host{Lease: int64(lease), Process: "a", Services: []string{"web"}}
 	first := m.commit(putHostOp("h1", h))
-	drain := discovery.Override{Admin: discovery.AdminDrain}
-	m.put(discovery.NodeOverrideKey("h1"), string(drain.Encode()))
+	drain := registry.Override{Admin: registry.AdminDrain}
+	m.put(registry.NodeOverrideKey("h1"), string(drain.Encode()))
 	m.awaitServing("h1", 0)
 	const start = "node.first_seen node.services_added node.drained"
 	expect(t, "node.is_up node.serving node.out_of_traffic(node.drained) | "+start+" |", explain(""))
 	expect(t, "node.past_recorded | node.first_seen node.services_added |", explain(fmt.Sprint("&rev=", first)))
 
-	must.Get(m.Delete(t.Context(), discovery.NodeOverrideKey("h1")))
+	must.Get(m.Delete(t.Context(), registry.NodeOverrideKey("h1")))
 	m.awaitServing("h1", 1)
 	must.Get(m.Revoke(t.Context(), lease))
 	m.awaitServing("h1", 0)

@@ -5,11 +5,11 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/core/history"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/diagnosis/problem"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // audiences lists what the typical readers of a service may read. Each includes the next. The
@@ -110,7 +110,7 @@ func (r *review) views(f problem.Finding) (views []history.View) {
 	if f.Service() == "" {
 		return nil
 	}
-	ns, svc, err := discovery.ParseService(f.Service())
+	ns, svc, err := registry.ParseService(f.Service())
 	if err != nil {
 		return nil
 	}
@@ -138,7 +138,7 @@ func narrowToService(prefixes []string, ns, svc string) (narrowed []string) {
 		case keyspace.Instances, keyspace.Health, keyspace.Overrides:
 			p += ns + "/" + svc + "/"
 		case keyspace.Services:
-			p = discovery.ServiceKey(ns, svc)
+			p = registry.ServiceKey(ns, svc)
 		}
 		narrowed = append(narrowed, p)
 	}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/settings"
 	"github.com/musterhq/muster/core/history"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/diagnosis/doctor"
@@ -20,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/files/vfs"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
@@ -47,7 +47,7 @@ func (emptyHistory) Deleted(string) problem.Start { return problem.Start{} }
 func (emptyHistory) Value(string) []byte          { return nil }
 
 // review lets the member m3 see a state, in which all leases have expired.
-func (f *incidentFixture) review(s problem.State, current bool, records ...discovery.Record) {
+func (f *incidentFixture) review(s problem.State, current bool, records ...registry.Record) {
 	f.now = f.now.Add(incidentInterval)
 	s.Now, s.Readable = f.now, func(interval.Range) bool { return true }
 	s.History = emptyHistory{}
@@ -84,10 +84,10 @@ const (
 	payHealth    = keyspace.Health + "default/pay/"
 )
 
-func recordWithStatus(svc string, status discovery.Status) discovery.Record {
-	in := discovery.Instance{NS: "default", Svc: svc, ID: "a", Node: "host-of-" + svc}
-	health := &discovery.Health{Status: status, Reason: "no database"}
-	return discovery.Record{Ref: in.Ref(), Lease: 1, Instance: in, Health: health}
+func recordWithStatus(svc string, status registry.Status) registry.Record {
+	in := registry.Instance{NS: "default", Svc: svc, ID: "a", Node: "host-of-" + svc}
+	health := &registry.Health{Status: status, Reason: "no database"}
+	return registry.Record{Ref: in.Ref(), Lease: 1, Instance: in, Health: health}
 }
 
 // stateWithLostHost returns a state in which cart and pay have vanished with their host.
@@ -108,8 +108,8 @@ func stateWithTrouble(name string, args ...any) problem.State {
 
 func TestTeamSeesOnlyTheCausesThatItMayRead(t *testing.T) {
 	f := newIncidentFixture(t)
-	f.review(problem.State{}, true, recordWithStatus("pay", discovery.StatusCritical))
-	f.review(problem.State{}, true, recordWithStatus("pay", discovery.StatusPassing))
+	f.review(problem.State{}, true, recordWithStatus("pay", registry.StatusCritical))
+	f.review(problem.State{}, true, recordWithStatus("pay", registry.StatusPassing))
 	f.tracker.byID = nil // only the files remain
 
 	if got := f.expect("service_down/pay ended", payInstances, payHealth); !strings.Contains(got, "no database") {
@@ -129,7 +129,7 @@ func TestTeamSeesItsShareOfALostHost(t *testing.T) {
 		t.Errorf("the team got %s", got)
 	}
 
-	f.review(stateWithLostHost(), true, recordWithStatus("pay", discovery.StatusPassing))
+	f.review(stateWithLostHost(), true, recordWithStatus("pay", registry.StatusPassing))
 	f.expect("service_vanished/cart ongoing, service_vanished/pay ended", keyspace.Registry)
 }
 
@@ -151,7 +151,7 @@ func TestOperatorSeesIncidentsOfHostsAndTheCluster(t *testing.T) {
 
 func TestTeamSeesItsShareOfAMassExpiry(t *testing.T) {
 	f := newIncidentFixture(t)
-	cart, pay := recordWithStatus("cart", discovery.StatusPassing), recordWithStatus("pay", discovery.StatusPassing)
+	cart, pay := recordWithStatus("cart", registry.StatusPassing), recordWithStatus("pay", registry.StatusPassing)
 	cart.Suspect, pay.Suspect = true, true
 	f.review(stateWithTrouble("suspects", "count", 2), true, cart, pay)
 	f.expect("cluster/suspects ongoing", keyspace.Root)
@@ -162,14 +162,14 @@ func TestTeamSeesItsShareOfAMassExpiry(t *testing.T) {
 
 func TestIncidentOutlastsAChangeOfItsKind(t *testing.T) {
 	f := newIncidentFixture(t)
-	cart := recordWithStatus("cart", discovery.StatusPassing)
-	f.review(problem.State{}, true, cart, recordWithStatus("pay", discovery.StatusCritical))
+	cart := recordWithStatus("cart", registry.StatusPassing)
+	f.review(problem.State{}, true, cart, recordWithStatus("pay", registry.StatusCritical))
 	f.review(stateWithLostHost(), true, cart)
 	f.expect("host_lost/h1 ongoing, service_down/pay ongoing", keyspace.Root)
 
 	f.review(problem.State{Vanished: stateWithLostHost().Vanished}, true, cart)
 	f.expect("host_lost/h1 ended, service_down/pay ongoing, service_vanished/pay ongoing", keyspace.Root)
 
-	f.review(problem.State{}, true, cart, recordWithStatus("pay", discovery.StatusPassing))
+	f.review(problem.State{}, true, cart, recordWithStatus("pay", registry.StatusPassing))
 	f.expect("host_lost/h1 ended, service_down/pay ended, service_vanished/pay ended", keyspace.Root)
 }

@@ -14,8 +14,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/moment"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/recipes/lock"
@@ -143,14 +143,14 @@ const record = `{"node":"h1","endpoints":[{"addr":"192.0.2.1","port":80}]}`
 func TestServiceTimelineMatchesCatalog(t *testing.T) {
 	t.Parallel()
 	m := startMember(t)
-	a, b := discovery.Ref{NS: "default", Svc: "web", ID: "a"}, discovery.Ref{NS: "default", Svc: "web", ID: "b"}
+	a, b := registry.Ref{NS: "default", Svc: "web", ID: "a"}, registry.Ref{NS: "default", Svc: "web", ID: "b"}
 	lease := must.Get(m.Grant(t.Context(), 600)).ID
 	m.put(a.InstanceKey(), record, clientv3.WithLease(lease))
 	m.put(b.InstanceKey(), record)
-	m.put(discovery.NodeOverrideKey("h2"), `{"admin":"drain"}`)
-	m.put(fmt.Sprintf("%s%016x", discovery.SuspectMark, int64(lease)), "{}")
+	m.put(registry.NodeOverrideKey("h2"), `{"admin":"drain"}`)
+	m.put(fmt.Sprintf("%s%016x", registry.SuspectMark, int64(lease)), "{}")
 	m.put(b.HealthKey(), `{"status":"CRITICAL","checks":{"db":"CRITICAL"},"reason":"secret"}`)
-	rev := m.put(discovery.ServiceKey("default", "web"), `{"protect_threshold":0.5}`)
+	rev := m.put(registry.ServiceKey("default", "web"), `{"protect_threshold":0.5}`)
 	const summary = "service.serving instance.impaired(instance.suspect) instance.impaired(instance.check_failed) " +
 		"suspect.protected service.probes_differ | "
 	expect(t, summary+"instance.registered+dns_in instance.registered+dns_in instance.suspect+dns_out instance.check_failed+dns_out service.policy+dns_in+protected |",
@@ -162,7 +162,7 @@ func TestServiceTimelineMatchesCatalog(t *testing.T) {
 		kinds(get[Explanation](m, "explain/service?name=web/a")))
 
 	root, ann := m.enableUsers(strings.TrimSuffix(a.InstanceKey(), "a"))
-	root.put(discovery.NodeOverrideKey("h1"), `{"admin":"drain","reason":"secret"}`)
+	root.put(registry.NodeOverrideKey("h1"), `{"admin":"drain","reason":"secret"}`)
 	for _, route := range []string{"explain/service?name=web", "service?name=web"} {
 		for _, hidden := range []string{"secret", "127.0.0.1"} {
 			sees := func(who *member) bool { return strings.Contains(string(get[json.RawMessage](who, route)), hidden) }

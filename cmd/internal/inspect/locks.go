@@ -8,8 +8,8 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/inspect/explain"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const maxParticipants = 50
@@ -47,7 +47,7 @@ type participant struct {
 // registry and of work queues, some of which look like lock keys.
 func lockOf(key string, lease int64) (name string, ok bool) {
 	name, _, ok = explain.ParseWaiterKey(key, lease)
-	return name, ok && !strings.HasPrefix(key, discovery.Prefix) && !partOfQueue(name)
+	return name, ok && !strings.HasPrefix(key, registry.Prefix) && !partOfQueue(name)
 }
 
 // lockNames returns the names of the locks found among the leased keys.

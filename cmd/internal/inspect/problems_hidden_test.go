@@ -5,13 +5,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 func TestRoutesCountTheCriticalProblemsThatTheCallerMayNotSee(t *testing.T) {
 	m := startMember(t)
-	root, ann := m.enableUsers(discovery.Ref{NS: "default", Svc: "web"}.InstanceKey())
+	root, ann := m.enableUsers(registry.Ref{NS: "default", Svc: "web"}.InstanceKey())
 	expect := func(caller *member, want int) {
 		t.Helper()
 		list, o := get[Problems](caller, "problems"), get[overview](caller, "overview")
@@ -27,17 +27,17 @@ func TestRoutesCountTheCriticalProblemsThatTheCallerMayNotSee(t *testing.T) {
 		}
 	}
 
-	root.commit(instanceWithStatus("payroll", "a", "h1", discovery.StatusPassing)...)
-	root.commit(instanceWithStatus("payroll", "b", "h2", discovery.StatusCritical)...)
+	root.commit(instanceWithStatus("payroll", "a", "h1", registry.StatusPassing)...)
+	root.commit(instanceWithStatus("payroll", "b", "h2", registry.StatusCritical)...)
 	root.awaitProblems("service_degraded/payroll")
 	expect(ann, 0) // a warning
 
-	root.commit(instanceWithStatus("payroll", "a", "h1", discovery.StatusCritical)...)
+	root.commit(instanceWithStatus("payroll", "a", "h1", registry.StatusCritical)...)
 	root.awaitProblems("service_down/payroll")
 	expect(ann, 1)
 	expect(root, 0)
 
-	root.commit(instanceWithStatus("web", "a", "h3", discovery.StatusCritical)...)
+	root.commit(instanceWithStatus("web", "a", "h3", registry.StatusCritical)...)
 	ann.awaitProblems("service_down/web")
 	expect(ann, 1)
 }

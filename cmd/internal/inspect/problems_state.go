@@ -9,13 +9,13 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/diagnosis/doctor"
 	"github.com/musterhq/muster/internal/diagnosis/hosts"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/diagnosis/problem"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
@@ -189,7 +189,7 @@ func (h dater) troubleStart(t doctor.Trouble, s *survey) problem.Start {
 		// The leader counts an absence from its own election at the earliest.
 		return problem.Start{Since: s.absentSince[t.Problem.Args["member"]], AtLeast: true}
 	case "trouble.suspects":
-		for rec := range h.at.Live(prefix(discovery.SuspectMark)) {
+		for rec := range h.at.Live(prefix(registry.SuspectMark)) {
 			return problem.Start{Since: h.when(rec.CreateRevision()).Since, AtLeast: true}
 		}
 	case "trouble.certificate_expired", "trouble.managed_expired":

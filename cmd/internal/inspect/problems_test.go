@@ -14,9 +14,9 @@ import (
 
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/server"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/diagnosis/problem"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/must"
 )
@@ -37,9 +37,11 @@ func (m *member) awaitProblems(want ...string) []problem.Problem {
 }
 
 // instanceWithStatus returns the operations that register an instance on a host.
-func instanceWithStatus(svc, id, node string, status discovery.Status) []clientv3.Op {
-	in := discovery.Instance{NS: "default", Svc: svc, ID: id, Node: node, Endpoints: []discovery.Endpoint{{Addr: "127.0.0.1", Port: 80}}}
-	health := discovery.Health{Status: status, Reason: "no database", SinceUnixMS: time.Now().UnixMilli()}
+func instanceWithStatus(svc, id, node string, status registry.Status) []clientv3.Op {
+	in := registry.Instance{
+		NS: "default", Svc: svc, ID: id, Node: node, Endpoints: []registry.Endpoint{{Addr: "127.0.0.1", Port: 80}},
+	}
+	health := registry.Health{Status: status, Reason: "no database", SinceUnixMS: time.Now().UnixMilli()}
 	return []clientv3.Op{clientv3.OpPut(in.Ref().InstanceKey(), string(in.Encode())), clientv3.OpPut(in.Ref().HealthKey(), string(health.Encode()))}
 }
 
@@ -56,7 +58,7 @@ func TestProblemsAppearInRoutesAndMetricsAndClear(t *testing.T) {
 	m.awaitProblems()
 
 	must.Get(m.Revoke(t.Context(), lease))
-	m.commit(instanceWithStatus("web", "a", "h1", discovery.StatusCritical)...)
+	m.commit(instanceWithStatus("web", "a", "h1", registry.StatusCritical)...)
 	const item = "7f-0000000000002-000000000000"
 	m.commit(clientv3.OpPut("jobs/items/"+item, "x"), clientv3.OpPut("jobs/dead/"+item, `1 3 5 "exit status 1" x`))
 	ids := []string{"service_down/web", "host_lost/h7", "dead_letters/jobs"}
@@ -85,7 +87,7 @@ func TestProblemsAppearInRoutesAndMetricsAndClear(t *testing.T) {
 		t.Errorf("muster_problems has %v series that add up to %v", series, total)
 	}
 
-	root, ann := m.enableUsers(discovery.Ref{NS: "default", Svc: "web"}.InstanceKey())
+	root, ann := m.enableUsers(registry.Ref{NS: "default", Svc: "web"}.InstanceKey())
 	if p := ann.awaitProblems("service_down/web")[0]; strings.Contains(p.Cause.Text, "no database") {
 		t.Errorf("ann sees the output: %s", p.Cause.Text)
 	}
@@ -93,18 +95,18 @@ func TestProblemsAppearInRoutesAndMetricsAndClear(t *testing.T) {
 		t.Errorf("ann's overview: %+v", o)
 	}
 	root.commit(clientv3.OpDelete("jobs/", clientv3.WithPrefix()), clientv3.OpDelete(hostrecord.HostKey("h7")))
-	root.commit(instanceWithStatus("web", "a", "h1", discovery.StatusPassing)...)
+	root.commit(instanceWithStatus("web", "a", "h1", registry.StatusPassing)...)
 	root.awaitProblems()
 }
 
 func TestProblemPagesSurviveARepair(t *testing.T) {
 	m := startMember(t)
 	for _, svc := range []string{"a", "b", "c"} {
-		m.commit(instanceWithStatus(svc, "x", "h1", discovery.StatusCritical)...)
+		m.commit(instanceWithStatus(svc, "x", "h1", registry.StatusCritical)...)
 	}
 	m.awaitProblems("service_down/a", "service_down/b", "service_down/c")
 	first := get[Problems](m, "problems?kind=service_down&limit=1")
-	m.commit(instanceWithStatus("b", "x", "h1", discovery.StatusPassing)...)
+	m.commit(instanceWithStatus("b", "x", "h1", registry.StatusPassing)...)
 	m.awaitProblems("service_down/a", "service_down/c")
 	rest := get[Problems](m, "problems?kind=service_down&from="+url.QueryEscape(first.Next))
 	if first.Count != 3 || len(first.Problems) != 1 || len(rest.Problems) != 1 || rest.Problems[0].Service != "c" || rest.Next != "" {
@@ -119,12 +121,12 @@ func TestFailoverReplacesDownAndJoinsItsCause(t *testing.T) {
 	m := startMember(t)
 	confirm := func(at time.Time) { m.put(linkstate.CursorKey("eu"), string(linkstate.Cursor{Heard: at}.Encode())) }
 	// The instance comes first, because a catalog without it would yield the same problem IDs.
-	m.commit(instanceWithStatus("web", "a", "h1", discovery.StatusCritical)...)
+	m.commit(instanceWithStatus("web", "a", "h1", registry.StatusCritical)...)
 	m.put(linkstate.NameKey, "us")
 	for _, svc := range []string{"web", "remote", "mail"} {
-		policy := discovery.Service{NS: "default", Name: svc, Failover: []string{"eu"}}
-		m.put(discovery.ServiceKey("default", svc), string(policy.Encode()))
-		op := instanceWithStatus(svc, "far", "f1", discovery.StatusPassing)[0]
+		policy := registry.Service{NS: "default", Name: svc, Failover: []string{"eu"}}
+		m.put(registry.ServiceKey("default", svc), string(policy.Encode()))
+		op := instanceWithStatus(svc, "far", "f1", registry.StatusPassing)[0]
 		m.put(linkstate.Key("eu", string(op.KeyBytes())), string(op.ValueBytes()))
 	}
 	confirm(time.Now())
@@ -140,18 +142,18 @@ func TestFailoverReplacesDownAndJoinsItsCause(t *testing.T) {
 		t.Errorf("the stale link lists %q", link.Services)
 	}
 	// The lookups of a user who may not read the replica do not fail over.
-	_, ann := m.enableUsers(discovery.Prefix)
+	_, ann := m.enableUsers(registry.Prefix)
 	ann.awaitProblems("service_down/web")
 }
 
 func TestServiceWithOnlyRemoteInstancesIsDownWhenTheyEnd(t *testing.T) {
 	m := startMember(t)
 	confirm := func(at time.Time) { m.put(linkstate.CursorKey("eu"), string(linkstate.Cursor{Heard: at}.Encode())) }
-	policy := discovery.Service{NS: "default", Name: "pay", Failover: []string{"eu"}}
-	op := instanceWithStatus("pay", "far", "f1", discovery.StatusPassing)[0]
+	policy := registry.Service{NS: "default", Name: "pay", Failover: []string{"eu"}}
+	op := instanceWithStatus("pay", "far", "f1", registry.StatusPassing)[0]
 	remote := linkstate.Key("eu", string(op.KeyBytes()))
 	m.put(linkstate.NameKey, "us")
-	m.put(discovery.ServiceKey("default", "pay"), string(policy.Encode()))
+	m.put(registry.ServiceKey("default", "pay"), string(policy.Encode()))
 	m.put(remote, string(op.ValueBytes()))
 	confirm(time.Now())
 	m.awaitProblems("service_failed_over/pay")
@@ -167,7 +169,7 @@ func TestServiceWithOnlyRemoteInstancesIsDownWhenTheyEnd(t *testing.T) {
 	if p := m.awaitProblems("service_down/pay", "link_stale/eu")[0]; p.Cause.Kind != "cause.failover_unheard" {
 		t.Errorf("with a stale replica: %+v", p)
 	}
-	_, ann := m.enableUsers(discovery.Prefix)
+	_, ann := m.enableUsers(registry.Prefix)
 	ann.awaitProblems()
 }
 
@@ -223,9 +225,13 @@ func BenchmarkProblems(b *testing.B) {
 	lease := int64(must.Get(m.Grant(b.Context(), 3600)).ID)
 	for _, c := range []struct {
 		name   string
-		status discovery.Status
+		status registry.Status
 		lease  int64
-	}{{"healthy", discovery.StatusPassing, lease}, {"all services down", discovery.StatusCritical, lease}, {"all hosts lost", discovery.StatusPassing, 0}} {
+	}{
+		{"healthy", registry.StatusPassing, lease},
+		{"all services down", registry.StatusCritical, lease},
+		{"all hosts lost", registry.StatusPassing, 0},
+	} {
 		for i := range hosts {
 			name, record := host(i)
 			record.Lease = c.lease

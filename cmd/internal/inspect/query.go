@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/parse"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // MaxLimit is the maximum number of entries in one response.
@@ -91,8 +91,8 @@ func (q *query) lease(name string) int64 {
 	return int64(id)
 }
 
-func (q *query) service(name string) discovery.Ref {
-	ns, svc, err := discovery.ParseService(q.required(name))
+func (q *query) service(name string) registry.Ref {
+	ns, svc, err := registry.ParseService(q.required(name))
 	q.check(name, err)
-	return discovery.Ref{NS: ns, Svc: svc}
+	return registry.Ref{NS: ns, Svc: svc}
 }

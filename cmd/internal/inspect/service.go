@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cmd/internal/inspect/explain"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 type instanceList struct {
@@ -51,7 +51,7 @@ func (a *API) service(ctx context.Context, q *query) (any, error) {
 			list.Next = ref.ID
 			break
 		}
-		stored, err := discovery.DecodeInstance(ref, rec.Value())
+		stored, err := registry.DecodeInstance(ref, rec.Value())
 		if err != nil {
 			continue // the registry also skips invalid records, and the explain route reports them
 		}
@@ -68,8 +68,8 @@ func (a *API) service(ctx context.Context, q *query) (any, error) {
 	return list, nil
 }
 
-func (r *reader) addHealth(in *instance, ref discovery.Ref) {
-	h, err := discovery.DecodeHealth(ref, r.at.Get([]byte(ref.HealthKey())).Value())
+func (r *reader) addHealth(in *instance, ref registry.Ref) {
+	h, err := registry.DecodeHealth(ref, r.at.Get([]byte(ref.HealthKey())).Value())
 	if err != nil || !r.readable(point(ref.HealthKey())) {
 		return
 	}

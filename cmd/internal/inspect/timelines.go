@@ -7,11 +7,11 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/cmd/internal/inspect/explain"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // Explanation is the response of the explain routes.
@@ -66,7 +66,7 @@ func (a *API) explainService(ctx context.Context, q *query) (any, error) {
 	limit := q.limit(50)
 	given, id, one := strings.Cut(q.required("name"), "/")
 	if one {
-		_, err := discovery.ParseRef(discovery.Label(given) + "/" + id)
+		_, err := registry.ParseRef(registry.Label(given) + "/" + id)
 		q.check("name", err)
 	}
 	r, ref, renamed, err := a.readService(ctx, q, "name", given)
@@ -95,20 +95,23 @@ func (a *API) catalogFor(r *reader) *catalog.Snapshot {
 // readService returns a reader and the service that the value of a parameter refers to. If no
 // service is stored under that name, it may also be a service's original name or a DNS alias. The
 // result renamed is set in that case. The caller must be allowed to read the service's instances.
-func (a *API) readService(ctx context.Context, q *query, parameter, name string) (r *reader, ref discovery.Ref, renamed bool, err error) {
+func (a *API) readService(
+	ctx context.Context, q *query, parameter, name string,
+) (r *reader, ref registry.Ref, renamed bool, err error) {
 	if r, err = a.read(ctx, q); err != nil {
 		return nil, ref, false, err
 	}
 	var invalid error
-	ref.NS, ref.Svc, invalid = discovery.ParseService(name)
+	ref.NS, ref.Svc, invalid = registry.ParseService(name)
 	if invalid != nil || !r.hasService(ref) {
-		others := []discovery.Ref{{NS: discovery.DefaultNamespace, Svc: discovery.Label(name)}}
+		others := []registry.Ref{{NS: registry.DefaultNamespace, Svc: registry.Label(name)}}
 		if dot := strings.LastIndexByte(name, '.'); dot > 0 {
-			others = append(others, discovery.Ref{NS: strings.ToLower(name[dot+1:]), Svc: discovery.Label(name[:dot])})
+			others = append(others, registry.Ref{NS: strings.ToLower(name[dot+1:]), Svc: registry.Label(name[:dot])})
 		}
 		if snap := a.catalogFor(r); snap != nil {
-			if v, _ := snap.AliasHolder(strings.ToLower(name)); v != nil && r.readable(point(discovery.ServiceKey(v.NS, v.Name))) {
-				others = append(others, discovery.Ref{NS: v.NS, Svc: v.Name})
+			if v, _ := snap.AliasHolder(strings.ToLower(name)); v != nil &&
+				r.readable(point(registry.ServiceKey(v.NS, v.Name))) {
+				others = append(others, registry.Ref{NS: v.NS, Svc: v.Name})
 			}
 		}
 		if i := slices.IndexFunc(others, r.hasService); i >= 0 {
@@ -127,7 +130,7 @@ func (a *API) readService(ctx context.Context, q *query, parameter, name string)
 
 // hasService reports whether the caller may read a service's instances, and the store has a trace of
 // the service that the caller may read.
-func (r *reader) hasService(ref discovery.Ref) bool {
+func (r *reader) hasService(ref registry.Ref) bool {
 	instances := prefix(ref.InstanceKey())
 	if ref.Svc == "" || !r.readable(instances) {
 		return false
@@ -135,6 +138,6 @@ func (r *reader) hasService(ref discovery.Ref) bool {
 	for range r.at.Deleted(instances) {
 		return true
 	}
-	return r.at.Count(instances) > 0 || r.count(point(discovery.ServiceKey(ref.NS, ref.Svc))) > 0 ||
+	return r.at.Count(instances) > 0 || r.count(point(registry.ServiceKey(ref.NS, ref.Svc))) > 0 ||
 		r.at.Count(point(hostrecord.VanishedKey(ref.NS, ref.Svc))) > 0
 }

@@ -9,9 +9,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/diagnosis/hosts"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
 )
 
@@ -44,7 +44,7 @@ func TestDiffsOfOneTimelineAreBounded(t *testing.T) {
 
 func TestRefreshedOutputIsNoNewFailure(t *testing.T) {
 	t.Parallel()
-	m, a := startMember(t), discovery.Ref{NS: "default", Svc: "web", ID: "a"}
+	m, a := startMember(t), registry.Ref{NS: "default", Svc: "web", ID: "a"}
 	fail := func(output string) int64 {
 		return m.put(a.HealthKey(), `{"status":"CRITICAL","since_unix_ms":1000,"checks":{"db":"CRITICAL"},"reason":"`+output+`"}`)
 	}
@@ -66,11 +66,11 @@ func TestRefreshedOutputIsNoNewFailure(t *testing.T) {
 
 func TestServiceTimelineShowsChangesOfRecords(t *testing.T) {
 	t.Parallel()
-	m, a := startMember(t), discovery.Ref{NS: "default", Svc: "web", ID: "a"}
+	m, a := startMember(t), registry.Ref{NS: "default", Svc: "web", ID: "a"}
 	m.put(a.InstanceKey(), record)
 	m.put(a.InstanceKey(), strings.Replace(record, "h1", "h2", 1))
-	m.put(discovery.ServiceKey(a.NS, a.Svc), `{"dns_ttl":5,"by":"ann"}`)
-	m.put(discovery.ServiceKey(a.NS, a.Svc), `{"dns_ttl":9,"by":"bob"}`)
+	m.put(registry.ServiceKey(a.NS, a.Svc), `{"dns_ttl":5,"by":"ann"}`)
+	m.put(registry.ServiceKey(a.NS, a.Svc), `{"dns_ttl":9,"by":"bob"}`)
 	var changed []string
 	for _, e := range get[Explanation](m, "explain/service?name=web").Events {
 		for _, l := range e.Diff {
@@ -84,23 +84,24 @@ func TestServiceTimelineShowsChangesOfRecords(t *testing.T) {
 
 func TestServiceExplanationClaimsNoMoreThanItKnows(t *testing.T) {
 	t.Parallel()
-	m, a := startMember(t), discovery.Ref{NS: "default", Svc: "web", ID: "a"}
+	m, a := startMember(t), registry.Ref{NS: "default", Svc: "web", ID: "a"}
 	explain := func(who *member, q string) string { return kinds(get[Explanation](who, "explain/service?name="+q)) }
 	m.put(a.InstanceKey(), record)
 	must.Get(m.Delete(t.Context(), a.InstanceKey()))
-	m.put(discovery.ServiceKey(a.NS, a.Svc), `{"dns_ttl":5}`)
+	m.put(registry.ServiceKey(a.NS, a.Svc), `{"dns_ttl":5}`)
 	expect(t, "service.serving instance.absent | service.policy | bound.limit", explain(m, "web/a&limit=1"))
 
-	m.put(discovery.Ref{NS: "default", Svc: "bad", ID: "a"}.InstanceKey(), "not JSON")
-	m.put(discovery.Ref{NS: "default", Svc: "job", ID: "a"}.InstanceKey(), `{"endpoints":"none"}`)
+	m.put(registry.Ref{NS: "default", Svc: "bad", ID: "a"}.InstanceKey(), "not JSON")
+	m.put(registry.Ref{NS: "default", Svc: "job", ID: "a"}.InstanceKey(), `{"endpoints":"none"}`)
 	m.put(a.InstanceKey(), record)
 	must.Get(m.Compact(t.Context(), m.put(a.HealthKey(), `{"status":"WARNING"}`)))
 	expect(t, "service.serving instance.invalid(service.unreadable) | | bound.compacted", explain(m, "bad"))
 	expect(t, "service.serving service.workers | | bound.compacted", explain(m, "job"))
-	m.put(discovery.Ref{NS: "default", Svc: "odd", ID: "a"}.InstanceKey(), `{"endpoints":"none","consul":{"v":1,"unlisted":true,"addr":"a b"}}`)
+	m.put(registry.Ref{NS: "default", Svc: "odd", ID: "a"}.InstanceKey(),
+		`{"endpoints":"none","consul":{"v":1,"unlisted":true,"addr":"a b"}}`)
 	expect(t, "service.serving instance.unlisted | instance.registered_bare | bound.compacted", explain(m, "odd"))
 
-	all := discovery.Ref{NS: a.NS, Svc: a.Svc}
+	all := registry.Ref{NS: a.NS, Svc: a.Svc}
 	root, ann := m.enableUsers(all.InstanceKey(), all.HealthKey())
 	root.put(a.OverrideKey(), `{"admin":"drain","by":"eve"}`)
 	summary, _, _ := strings.Cut(explain(ann, "web"), " |")
@@ -111,7 +112,7 @@ func TestServiceExplanationClaimsNoMoreThanItKnows(t *testing.T) {
 
 func TestExplanationsAndProblemsAgreeForAUserWhoMayNotReadHealth(t *testing.T) {
 	t.Parallel()
-	m, a := startMember(t), discovery.Ref{NS: "default", Svc: "web", ID: "h1"}
+	m, a := startMember(t), registry.Ref{NS: "default", Svc: "web", ID: "h1"}
 	m.commit(putInstanceOp("h1", "web", 0))
 	m.awaitServing("h1", 1)
 	failed := m.put(a.HealthKey(), `{"status":"CRITICAL","reason":"secret"}`)
@@ -134,7 +135,7 @@ func TestExplanationsAndProblemsAgreeForAUserWhoMayNotReadHealth(t *testing.T) {
 func TestVanishedServiceIsExplainedByItsOriginalName(t *testing.T) {
 	t.Parallel()
 	m := startMember(t)
-	m.put(hostrecord.VanishedKey("default", discovery.Label("库存")), string(hostrecord.Encode(hostrecord.Vanished{})))
+	m.put(hostrecord.VanishedKey("default", registry.Label("库存")), string(hostrecord.Encode(hostrecord.Vanished{})))
 	expect(t, "service.known_as", get[Explanation](m, "explain/service?name="+url.QueryEscape("库存")).Summary[0].Kind)
 }
 
@@ -142,9 +143,9 @@ func TestInstanceTimelineShowsTheEffectsOfOtherInstances(t *testing.T) {
 	t.Parallel()
 	const failing = `{"status":"CRITICAL"}`
 	m := startMember(t)
-	start := func(svc, policy string) (a, b discovery.Ref) {
-		a, b = discovery.Ref{NS: "default", Svc: svc, ID: "a"}, discovery.Ref{NS: "default", Svc: svc, ID: "b"}
-		m.put(discovery.ServiceKey(a.NS, svc), policy)
+	start := func(svc, policy string) (a, b registry.Ref) {
+		a, b = registry.Ref{NS: "default", Svc: svc, ID: "a"}, registry.Ref{NS: "default", Svc: svc, ID: "b"}
+		m.put(registry.ServiceKey(a.NS, svc), policy)
 		m.put(b.InstanceKey(), record)
 		m.put(a.InstanceKey(), record)
 		return a, b

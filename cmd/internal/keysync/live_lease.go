@@ -7,8 +7,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // Most leases show that a program is alive. Some are never renewed, and only give their keys a
@@ -74,8 +74,8 @@ func (c *Change) timeLeft() int64 {
 	if c.kind != override {
 		return 0
 	}
-	o, _ := discovery.DecodeOverride(discovery.Ref{}, c.New) // an invalid one has no deadline
-	return min(o.UntilUnix-time.Now().Unix(), int64(discovery.MaxOverride/time.Second))
+	o, _ := registry.DecodeOverride(registry.Ref{}, c.New) // an invalid one has no deadline
+	return min(o.UntilUnix-time.Now().Unix(), int64(registry.MaxOverride/time.Second))
 }
 
 // grantLeases gives each change that needs one a lease until its deadline. The lease of a write

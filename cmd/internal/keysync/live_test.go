@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/barrier"
 	"github.com/musterhq/muster/recipes/counter"
@@ -358,8 +358,8 @@ func TestValuesWithANewlineAreNotTakenBack(t *testing.T) {
 func TestOverridesComeBackUntilTheirDeadlines(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		drain := func(node, reason string, d time.Duration) {
-			must.Have(discovery.SetNodeOverride(
-				t.Context(), r.client, node, discovery.Override{Admin: discovery.AdminDrain, Reason: reason}, d,
+			must.Have(registry.SetNodeOverride(
+				t.Context(), r.client, node, registry.Override{Admin: registry.AdminDrain, Reason: reason}, d,
 			))(r.t)
 		}
 		drain("long", "", time.Hour)
@@ -369,7 +369,7 @@ func TestOverridesComeBackUntilTheirDeadlines(t *testing.T) {
 		r.put(hostrecord.HostKey("lost"), "old")
 		r.put(hostrecord.HostKey("slow"), "old")
 		r.put("/muster/far/dc/v1/inst/default/web/1", "copy")
-		rev, want := r.rev(), r.values(discovery.NodeOverrideKey(""), 0)
+		rev, want := r.rev(), r.values(registry.NodeOverrideKey(""), 0)
 		drain("replaced", "this revokes the first lease", time.Hour)
 		r.clear("/")
 		r.put(hostrecord.HostKey("back"), "new")
@@ -385,11 +385,11 @@ func TestOverridesComeBackUntilTheirDeadlines(t *testing.T) {
 		r.expect(hostrecord.HostPrefix, map[string]string{
 			hostrecord.HostKey("back"): "new", hostrecord.HostKey("joined"): "new", hostrecord.HostKey("lost"): "old", hostrecord.HostKey("slow"): "new",
 		})
-		delete(want, discovery.NodeOverrideKey("short"))
+		delete(want, registry.NodeOverrideKey("short"))
 		<-time.After(29 * time.Minute)
-		r.expect(discovery.NodeOverrideKey(""), want)
+		r.expect(registry.NodeOverrideKey(""), want)
 		<-time.After(2 * time.Minute)
-		r.expect(discovery.NodeOverrideKey(""), nil)
+		r.expect(registry.NodeOverrideKey(""), nil)
 	})
 }
 

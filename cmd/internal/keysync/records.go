@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/dnsserver/records"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -35,20 +35,20 @@ func (p *Plan) checkRecords() error {
 }
 
 func checkRecord(key string, value []byte) error {
-	kind, ref, err := discovery.ParseKey(key)
+	kind, ref, err := registry.ParseKey(key)
 	switch {
 	case err != nil:
-	case kind == discovery.KindService:
-		var s discovery.Service
-		if s, err = discovery.DecodeService(ref.NS, ref.Svc, value); err == nil {
+	case kind == registry.KindService:
+		var s registry.Service
+		if s, err = registry.DecodeService(ref.NS, ref.Svc, value); err == nil {
 			err = s.Validate()
 		}
-	case kind == discovery.KindInstance:
-		_, err = discovery.DecodeInstance(ref, value)
-	case kind == discovery.KindHealth:
-		_, err = discovery.DecodeHealth(ref, value)
-	case kind == discovery.KindOverride, kind == discovery.KindNodeOverride:
-		_, err = discovery.DecodeOverride(ref, value)
+	case kind == registry.KindInstance:
+		_, err = registry.DecodeInstance(ref, value)
+	case kind == registry.KindHealth:
+		_, err = registry.DecodeHealth(ref, value)
+	case kind == registry.KindOverride, kind == registry.KindNodeOverride:
+		_, err = registry.DecodeOverride(ref, value)
 	case strings.HasPrefix(key, keyspace.Addresses):
 		_, err = hostrecord.Decode[hostrecord.Address](value)
 	case strings.HasPrefix(key, keyspace.Hosts):
@@ -56,7 +56,7 @@ func checkRecord(key string, value []byte) error {
 	case strings.HasPrefix(key, keyspace.Vanished):
 		_, err = hostrecord.Decode[hostrecord.Vanished](value)
 	case key == keyspace.DataCentre+"name":
-		_, err = discovery.ParseDC(string(value))
+		_, err = registry.ParseDC(string(value))
 	case strings.HasPrefix(key, records.Prefix):
 		_, err = records.Decode(key, value)
 	}
@@ -70,9 +70,9 @@ func checkFieldNames(c Change, ignored *Warning) error {
 		_ = json.Unmarshal(value, &byName) // a missing record has no fields
 		return byName
 	}
-	_, ref, _ := discovery.ParseKey(c.Key) // checkRecord has accepted the key and the value
-	policy, _ := discovery.DecodeService(ref.NS, ref.Svc, c.New)
-	var unknown discovery.Service
+	_, ref, _ := registry.ParseKey(c.Key) // checkRecord has accepted the key and the value
+	policy, _ := registry.DecodeService(ref.NS, ref.Svc, c.New)
+	var unknown registry.Service
 	unknown.KeepUnknown(&policy)
 
 	before, after := fields(c.Old), fields(c.New)

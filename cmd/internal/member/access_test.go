@@ -23,9 +23,9 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/server"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/recipes/rpc/v3electionpb"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
@@ -228,7 +228,7 @@ func (w *testMember) enableAuth() {
 	var errs []error
 	did := func(_ any, err error) { errs = append(errs, err) }
 	did(c.RoleAdd(ctx, "app"))
-	for _, prefix := range []string{"/app", discovery.Prefix} {
+	for _, prefix := range []string{"/app", registry.Prefix} {
 		did(c.RoleGrantPermission(ctx, "app", prefix, clientv3.GetPrefixRangeEnd(prefix), clientv3.PermissionType(clientv3.PermReadWrite)))
 	}
 	for _, name := range testUsers[1:] {

@@ -14,8 +14,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/core/node/datadir"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/dnsserver/records"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/must"
@@ -41,9 +41,9 @@ func newRestartTest(t *testing.T, members int) (*restartTest, *clientv3.Client) 
 	must.Do(r, err)
 	t.Cleanup(func() { etcd.Close() })
 
-	db := discovery.Instance{
+	db := registry.Instance{
 		NS: "default", Svc: "db", ID: "a", Node: "h1",
-		Endpoints: []discovery.Endpoint{{Name: "sql", Proto: "tcp", Addr: "127.0.0.9", Port: 5432}},
+		Endpoints: []registry.Endpoint{{Name: "sql", Proto: "tcp", Addr: "127.0.0.9", Port: 5432}},
 	}
 	must.Have(client.Txn(ctx, sdk.Txn{Then: []sdk.Op{
 		sdk.OpPut(db.Ref().InstanceKey(), db.Encode()),

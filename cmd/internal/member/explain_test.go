@@ -15,8 +15,8 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/inspect"
 	"github.com/musterhq/muster/core/server"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -43,8 +43,8 @@ func explainCases() map[string]explainCase {
 	failing := func(dc, more string) []string {
 		return []string{healthA, critical, policy, `{` + more + `"failover_dcs":["` + dc + `"]}`, "far/" + dc + "/" + a, at("10.9.0.1", "")}
 	}
-	override := strings.TrimPrefix(discovery.Ref{NS: "default", Svc: "$", ID: "a"}.OverrideKey(), linkstate.Reserved)
-	node := strings.TrimPrefix(discovery.NodeOverrideKey("h-$"), linkstate.Reserved)
+	override := strings.TrimPrefix(registry.Ref{NS: "default", Svc: "$", ID: "a"}.OverrideKey(), linkstate.Reserved)
+	node := strings.TrimPrefix(registry.NodeOverrideKey("h-$"), linkstate.Reserved)
 	return map[string]explainCase{
 		"healthy":      {two, "serving=2", "NOERROR 10.0.0.1 10.0.0.2"},
 		"warning":      {with(one, healthA, `{"status":"WARNING"}`), "serving=1 instance.impaired", "NOERROR 10.0.0.1"},
@@ -184,19 +184,20 @@ func TestExplainAgreesWithDNS(t *testing.T) {
 
 	lease, err := r.client.Grant(t.Context(), time.Hour)
 	r.ok(err)
-	_, err = r.client.Put(t.Context(), discovery.Ref{NS: "default", Svc: "suspect", ID: "a"}.InstanceKey(), []byte(explainCases()["healthy"].keys[1]), sdk.WithLease(lease.ID))
+	_, err = r.client.Put(t.Context(), registry.Ref{NS: "default", Svc: "suspect", ID: "a"}.InstanceKey(),
+		[]byte(explainCases()["healthy"].keys[1]), sdk.WithLease(lease.ID))
 	r.ok(err)
-	r.put(fmt.Sprintf("%s%016x", discovery.SuspectMark, lease.ID), "{}")
+	r.put(fmt.Sprintf("%s%016x", registry.SuspectMark, lease.ID), "{}")
 	r.await("suspect in DNS", "NOERROR 10.0.0.1", func() string { return r.resolve("suspect") })
 	const explained = "serving=1 instance.impaired suspect.last_resort probes_differ"
 	r.await("suspect explained", explained, func() string { return r.summary("suspect") })
 
 	const instance = `{"endpoints":[{"addr":"10.0.0.%d","port":80}]}`
 	for i, id := range []string{"a", "b"} {
-		r.put(discovery.Ref{NS: "shop", Svc: discovery.Label("Cart_API"), ID: id}.InstanceKey(), fmt.Sprintf(instance, i))
+		r.put(registry.Ref{NS: "shop", Svc: registry.Label("Cart_API"), ID: id}.InstanceKey(), fmt.Sprintf(instance, i))
 	}
-	r.put(discovery.ServiceKey("shop", discovery.Label("Cart_API")), `{"aliases":["cart"],"max_answers":1}`)
-	r.put(discovery.ServiceKey("default", "retired"), `{"aliases":["old"]}`)
+	r.put(registry.ServiceKey("shop", registry.Label("Cart_API")), `{"aliases":["cart"],"max_answers":1}`)
+	r.put(registry.ServiceKey("default", "retired"), `{"aliases":["old"]}`)
 	r.put("/skydns/internal/muster/old/x", `{"host":"10.0.0.9"}`)
 	for query, want := range map[string]string{
 		"Cart_API.shop":                      "known_as serving=2 dns_sample",

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )
@@ -58,8 +58,11 @@ func (f *memberFixture) keptLease() int64 {
 }
 
 // register stores an instance of svc whose ID, node and owner are node.
-func (f *memberFixture) register(svc, node string, lease int64, edits ...func(*discovery.Instance)) string {
-	in := discovery.Instance{NS: "default", Svc: svc, ID: node, Node: node, Owner: node, Endpoints: []discovery.Endpoint{{Addr: "10.0.0.1", Port: 80}}}
+func (f *memberFixture) register(svc, node string, lease int64, edits ...func(*registry.Instance)) string {
+	in := registry.Instance{
+		NS: "default", Svc: svc, ID: node, Node: node, Owner: node,
+		Endpoints: []registry.Endpoint{{Addr: "10.0.0.1", Port: 80}},
+	}
 	for _, edit := range edits {
 		edit(&in)
 	}

@@ -6,9 +6,9 @@ import (
 	"net/http"
 	"testing"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/httpapi"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestHeardWaitsForTheFollowersOfTheService(t *testing.T) {
@@ -25,7 +25,7 @@ func TestHeardWaitsForTheFollowersOfTheService(t *testing.T) {
 	check(s.Send(follow.Request{Subscribe: []follow.Subscription{{Topic: follow.Topic{Kind: follow.ServiceTopic, NS: "default", Name: "web"}}}}))
 	_, err = s.Recv()
 	check(err)
-	in := discovery.Instance{NS: "default", Svc: "web", ID: "a", Worker: true}
+	in := registry.Instance{NS: "default", Svc: "web", ID: "a", Worker: true}
 	put, err := w.client.Put(t.Context(), in.Ref().InstanceKey(), string(in.Encode()))
 	check(err)
 	late := func(service string, wait int) []string {

@@ -11,10 +11,10 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/server"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // recordRegistry makes the history record drains, policies, deregistrations, and the starts and
@@ -32,18 +32,18 @@ func describeRegistryKey(e *history.Event, change mvcc.Event, m *machine.Machine
 		return e.Action != "" && enroll.IsNodeName(node)
 	}
 
-	kind, ref, err := discovery.ParseKey(string(e.Key))
+	kind, ref, err := registry.ParseKey(string(e.Key))
 	service := hostrecord.ServiceName(ref.NS, ref.Svc)
 	switch {
 	case err != nil:
-	case kind == discovery.KindNodeOverride:
+	case kind == registry.KindNodeOverride:
 		host, _ := hostrecord.Decode[hostrecord.Host](m.Value(hostrecord.HostKey(ref.ID))) // zero without an agent
 		e.Hosts, e.Services = []string{ref.ID}, host.Services
 		describeOverride(e, "node", ref.ID, change)
-	case kind == discovery.KindOverride:
+	case kind == registry.KindOverride:
 		e.Services = []string{service}
 		describeOverride(e, "service", service+"/"+ref.ID, change)
-	case kind == discovery.KindService:
+	case kind == registry.KindService:
 		e.Services = []string{service}
 		describePolicy(e, ref, change)
 	}
@@ -74,16 +74,16 @@ func describeOverride(e *history.Event, noun, subject string, change mvcc.Event)
 		e.Action, e.Detail = noun+" resume", subject
 		return
 	}
-	o, err := discovery.DecodeOverride(discovery.Ref{}, change.KV.Value())
+	o, err := registry.DecodeOverride(registry.Ref{}, change.KV.Value())
 	if err != nil {
 		return
 	}
 
 	e.Action, e.Detail = noun+" weight", subject
 	switch o.Admin {
-	case discovery.AdminDrain:
+	case registry.AdminDrain:
 		e.Action = noun + " drain"
-	case discovery.AdminMaintenance:
+	case registry.AdminMaintenance:
 		e.Action = noun + " maintenance"
 	}
 	if o.Weight != 0 {
@@ -96,16 +96,16 @@ func describeOverride(e *history.Event, noun, subject string, change mvcc.Event)
 }
 
 // describePolicy lists the fields that have changed. The values of the metadata may be private.
-func describePolicy(e *history.Event, ref discovery.Ref, change mvcc.Event) {
+func describePolicy(e *history.Event, ref registry.Ref, change mvcc.Event) {
 	if change.Delete {
 		e.Action, e.Detail = "service unset", e.Services[0]
 		return
 	}
-	now, err := discovery.DecodeService(ref.NS, ref.Svc, change.KV.Value())
+	now, err := registry.DecodeService(ref.NS, ref.Svc, change.KV.Value())
 	if err != nil {
 		return
 	}
-	old, _ := discovery.DecodeService(ref.NS, ref.Svc, change.Prev.Value()) // zero for a new policy
+	old, _ := registry.DecodeService(ref.NS, ref.Svc, change.Prev.Value()) // zero for a new policy
 
 	e.Action, e.Detail = "service set", e.Services[0]
 	for field, value := range reflect.ValueOf(now).Fields() {

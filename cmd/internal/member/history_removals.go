@@ -14,10 +14,10 @@ import (
 	"github.com/musterhq/muster/core/history"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/removal"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
 	"github.com/musterhq/muster/sdk"
 )
@@ -71,7 +71,7 @@ func isRemoval(change mvcc.Event) bool {
 
 // describeService describes the removal of one service's instances, unless it is routine.
 func (r *removalRecorder) describeService(
-	c *removalCommand, refs []discovery.Ref, m *machine.Machine,
+	c *removalCommand, refs []registry.Ref, m *machine.Machine,
 ) (history.Event, bool) {
 	ref := refs[0]
 	e := newServiceEvent("service deregister", ref.NS, ref.Svc)
@@ -82,7 +82,7 @@ func (r *removalRecorder) describeService(
 	}
 
 	if stored := c.written[ref.NoteKey()]; stored != nil {
-		var note discovery.Note
+		var note registry.Note
 		_ = json.Unmarshal(stored, &note) // an invalid note has no reason
 		e.Views = []history.View{{Keys: []string{instances}, Detail: e.Detail}}
 		e.Key, e.Detail = []byte(ref.NoteKey()), e.Detail+quoteReason(note.Reason)
@@ -117,7 +117,7 @@ func newServiceEvent(action, ns, svc string) history.Event {
 	name := hostrecord.ServiceName(ns, svc)
 	return history.Event{
 		Kind: history.Change, Action: action, Detail: name, Services: []string{name},
-		Key: []byte(discovery.Ref{NS: ns, Svc: svc}.InstanceKey()),
+		Key: []byte(registry.Ref{NS: ns, Svc: svc}.InstanceKey()),
 	}
 }
 
@@ -154,32 +154,32 @@ func newRemovalCommand(command machine.Command, changes []mvcc.Event) *removalCo
 }
 
 // removedInstances returns the instances that a client chose to remove, grouped by service.
-func (c *removalCommand) removedInstances() (groups [][]discovery.Ref) {
-	index := map[discovery.Ref]int{}
+func (c *removalCommand) removedInstances() (groups [][]registry.Ref) {
+	index := map[registry.Ref]int{}
 	for _, tombstone := range c.deleted {
 		ref, ok := c.parseInstance(tombstone)
 		if !ok {
 			continue
 		}
 
-		service := discovery.Ref{NS: ref.NS, Svc: ref.Svc}
+		service := registry.Ref{NS: ref.NS, Svc: ref.Svc}
 		if i, ok := index[service]; ok {
 			groups[i] = append(groups[i], ref)
 		} else {
-			index[service], groups = len(groups), append(groups, []discovery.Ref{ref})
+			index[service], groups = len(groups), append(groups, []registry.Ref{ref})
 		}
 	}
 	return groups
 }
 
-func (c *removalCommand) parseInstance(tombstone mvcc.Record) (discovery.Ref, bool) {
+func (c *removalCommand) parseInstance(tombstone mvcc.Record) (registry.Ref, bool) {
 	key, cause := string(tombstone.Key()), removal.OfOrigin(tombstone.Origin())
 	if ref, ok := kept.ParseKey(key); ok {
 		return ref, !c.bySweep
 	}
-	kind, ref, err := discovery.ParseKey(key)
+	kind, ref, err := registry.ParseKey(key)
 	failed := cause == removal.Crashed || cause == removal.ChecksFailed
-	return ref, err == nil && kind == discovery.KindInstance && !failed
+	return ref, err == nil && kind == registry.KindInstance && !failed
 }
 
 // forgottenServices describes the outages that a client has declared to be over.
@@ -189,7 +189,7 @@ func (c *removalCommand) forgottenServices() (events []history.Event) {
 		if !isVanished || c.bySweep || len(events) == maxRemovalEvents {
 			continue
 		}
-		if _, ref, err := discovery.ParseKey(keyspace.Services + name); err == nil {
+		if _, ref, err := registry.ParseKey(keyspace.Services + name); err == nil {
 			events = append(events, newServiceEvent("service forget", ref.NS, ref.Svc))
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/transport"
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/sweep"
 )
 
@@ -45,7 +45,7 @@ func (f *memberFixture) newMarker(peers []fakePeer) marker {
 }
 
 func (f *memberFixture) isMarked(lease int64) bool {
-	_, ok := f.member.View().KV.Get((&machine.Suspicion{Mark: discovery.SuspectMark}).MarkKey(lease))
+	_, ok := f.member.View().KV.Get((&machine.Suspicion{Mark: registry.SuspectMark}).MarkKey(lease))
 	return ok
 }
 

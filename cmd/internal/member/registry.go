@@ -15,7 +15,6 @@ import (
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/server"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/httpapi"
 	"github.com/musterhq/muster/dnsserver"
@@ -23,6 +22,7 @@ import (
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/protocol/pulse"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/hub"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/registry/sweep"
@@ -55,7 +55,7 @@ func mountRegistry(cfg *server.Config, zone string, probe catalog.ProbeScope) *l
 		}
 		defer metrics.Unregister(followers)
 		api := httpapi.New(httpapi.Config{
-			Source: index, Client: client, Naming: discovery.Naming{Zone: zone}, Logger: log,
+			Source: index, Client: client, Naming: registry.Naming{Zone: zone}, Logger: log,
 			Permit: readAuthorizer(local), Stand: local.Stand, Await: index.await,
 			Owed: undelivered(local, followers), MaxStale: cache.DefaultMaxAge,
 		})
@@ -110,11 +110,11 @@ func acceptReadOnlyTokens(handle func(string, http.Handler) error) func(string, 
 // hosts, or number at least 20 and have two leases.
 func suspectConfig(keep time.Duration) node.SuspectConfig {
 	return node.SuspectConfig{
-		Below: discovery.Leased(), Mark: discovery.SuspectMark, Keep: keep,
+		Below: registry.Leased(), Mark: registry.SuspectMark, Keep: keep,
 		Breaker: lease.Breaker{Share: 0.15, Least: 20, Owners: 2, Hosts: 3},
 		HostOf: func(key, value []byte) string {
-			_, ref, _ := discovery.ParseKey(string(key))
-			in, _ := discovery.DecodeInstance(ref, value) // an invalid record has no node
+			_, ref, _ := registry.ParseKey(string(key))
+			in, _ := registry.DecodeInstance(ref, value) // an invalid record has no node
 			return in.Node
 		},
 		// A backup lists the hosts that have left since it was made.

@@ -4,9 +4,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 )
 
@@ -43,11 +43,11 @@ func (s *sessionState) reloadChecks(v *machine.View, record string) {
 }
 
 // hasFailed reports whether the session must end.
-func (b *boundSession) hasFailed(registry *catalog.Snapshot, now time.Time) bool {
-	missing := b.external && !consulnode.Exists(registry, b.host)
+func (b *boundSession) hasFailed(reg *catalog.Snapshot, now time.Time) bool {
+	missing := b.external && !consulnode.Exists(reg, b.host)
 	for _, id := range b.checks {
-		status, exists := consulnode.ConfirmedStatus(registry, b.host, id)
-		if exists && status == discovery.StatusCritical {
+		status, exists := consulnode.ConfirmedStatus(reg, b.host, id)
+		if exists && status == registry.StatusCritical {
 			return true
 		}
 		missing = missing || !exists
@@ -56,7 +56,8 @@ func (b *boundSession) hasFailed(registry *catalog.Snapshot, now time.Time) bool
 		b.graceEnd = time.Time{}
 		return false
 	}
-	if _, present := consulnode.CheckStatus(registry, b.host, consulnode.Serf); !present && !b.external && b.graceEnd.IsZero() {
+	if _, present := consulnode.CheckStatus(reg, b.host,
+		consulnode.Serf); !present && !b.external && b.graceEnd.IsZero() {
 		b.graceEnd = now.Add(restartGrace)
 	}
 	return !now.Before(b.graceEnd)

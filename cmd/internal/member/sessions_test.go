@@ -13,12 +13,12 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )
@@ -211,9 +211,10 @@ func TestSessionsEndWithTheirChecks(t *testing.T) {
 		host("external", false, true)
 		f.hold("external", consulstate.Session{Host: "external", External: true})
 		f.hold("unbound", consulstate.Session{Host: "lost"})
-		instance := f.register("web", "warning", f.keptLease(), func(in *discovery.Instance) { in.ID = "web" })
-		health := discovery.Health{Checks: map[string]discovery.Status{"service": discovery.StatusPassing}}
-		f.done(f.client.Put(f.Context(), discovery.Ref{NS: "default", Svc: "web", ID: "web"}.HealthKey(), health.Encode()))
+		instance := f.register("web", "warning", f.keptLease(), func(in *registry.Instance) { in.ID = "web" })
+		health := registry.Health{Checks: map[string]registry.Status{"service": registry.StatusPassing}}
+		f.done(f.client.Put(f.Context(),
+			registry.Ref{NS: "default", Svc: "web", ID: "web"}.HealthKey(), health.Encode()))
 		f.hold("service", consulstate.Session{Host: "warning", ServiceChecks: []consulstate.ServiceCheck{{ID: "service:web"}}})
 		f.pass(time.Second)
 		f.wantKeys(keyspace.ConsulSessions, "critical external left lost removed restarted service unbound warning")
@@ -239,17 +240,20 @@ func TestSessionsEndWithTheirChecks(t *testing.T) {
 
 func TestSessionsOutlastProvisionalFailures(t *testing.T) {
 	testSessions(t, func(f *sessionFixture) {
-		f.register("web", "h1", f.keptLease(), func(in *discovery.Instance) { in.ID = "web" })
-		report := func(status discovery.Status, provisional ...string) {
-			health := discovery.Health{Status: status, Checks: map[string]discovery.Status{"service": status}, Provisional: provisional}
-			f.done(f.client.Put(f.Context(), discovery.Ref{NS: "default", Svc: "web", ID: "web"}.HealthKey(), health.Encode()))
+		f.register("web", "h1", f.keptLease(), func(in *registry.Instance) { in.ID = "web" })
+		report := func(status registry.Status, provisional ...string) {
+			health := registry.Health{
+				Status: status, Checks: map[string]registry.Status{"service": status}, Provisional: provisional,
+			}
+			f.done(f.client.Put(f.Context(),
+				registry.Ref{NS: "default", Svc: "web", ID: "web"}.HealthKey(), health.Encode()))
 			f.pass(time.Second)
 		}
-		report(discovery.StatusPassing)
+		report(registry.StatusPassing)
 		f.hold("leader", consulstate.Session{Host: "h1", ServiceChecks: []consulstate.ServiceCheck{{ID: "service:web"}}})
-		report(discovery.StatusCritical, "service")
+		report(registry.StatusCritical, "service")
 		f.wantKeys(keyspace.ConsulSessions, "leader")
-		report(discovery.StatusCritical)
+		report(registry.StatusCritical)
 		f.wantKeys(keyspace.ConsulSessions, "")
 	})
 }

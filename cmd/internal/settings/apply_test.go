@@ -13,9 +13,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/auth"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/dnsserver/records"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -71,7 +71,7 @@ func (r rig) disturb(random *rand.Rand) {
 			r.auth().UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: user, Role: role})
 		}
 
-		discovery.NewRegistry(discovery.RegistryConfig{Store: r.Client}).PutService(ctx, discovery.Service{
+		registry.New(registry.Config{Store: r.Client}).PutService(ctx, registry.Service{
 			NS: pick(random, "default", "shop"), Name: pick(random, "web", "1", "no"), DNSTTL: random.Uint32N(3),
 			ProtectThreshold: pick(random, 0, 1e-9, random.Float64()), BestPriorityOnly: random.IntN(2) == 0,
 			Failover: some(random, "eu", "us"), Aliases: some(random, "db", "x.y"), Affinity: pick(random, awkward...),

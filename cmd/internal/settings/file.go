@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/files/yamlfile"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const (
@@ -161,7 +161,7 @@ func (p *parser) parseField(f yamlfile.Field) (err error) {
 	case "version", "end":
 	case "dc":
 		to.dcLine = f.Line
-		to.dc, err = discovery.ParseDC(f.Text)
+		to.dc, err = registry.ParseDC(f.Text)
 	case Roles:
 		to.roles, err = parseSection(p, f, parseRole)
 	case Groups:

@@ -10,7 +10,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/authpb"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
 )
 
@@ -93,7 +93,7 @@ func TestMistakesNameTheirLine(t *testing.T) {
 
 func TestTheFileHasEveryFieldOfAPolicy(t *testing.T) {
 	const others = 6 // the two names, the author, the reason, the time and the unknown fields
-	if n := reflect.TypeFor[discovery.Service]().NumField(); n != len(PolicyFields())+others {
+	if n := reflect.TypeFor[registry.Service]().NumField(); n != len(PolicyFields())+others {
 		t.Errorf("a policy has %d fields: add the new ones to fieldsOf", n)
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // AllServices is the pattern in Rights.Services that allows every service.
@@ -27,7 +27,7 @@ func ParseServices(values []string) ([]string, error) {
 		case name == "*":
 			patterns = append(patterns, ns+"/*")
 		default:
-			patterns = append(patterns, ns+"/"+discovery.Label(name))
+			patterns = append(patterns, ns+"/"+registry.Label(name))
 		}
 	}
 	return simplifyServices(patterns), nil
@@ -53,11 +53,11 @@ func splitServicePattern(value string) (ns, name string) {
 	if name, ns, ok := strings.Cut(value, "."); ok && (ns == "" || isNamespace(ns)) {
 		return ns, name
 	}
-	return discovery.DefaultNamespace, value
+	return registry.DefaultNamespace, value
 }
 
 func isNamespace(s string) bool {
-	_, _, err := discovery.ParseService("web." + s)
+	_, _, err := registry.ParseService("web." + s)
 	return err == nil
 }
 

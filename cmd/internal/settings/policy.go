@@ -7,21 +7,21 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/files/yamlfile"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A Policy sets some fields of a service's policy. Its Reason counts unless it is empty, and its By is
 // stored only with a change.
 type Policy struct {
-	discovery.Service
+	registry.Service
 	// Fields lists those of [PolicyFields] that are set.
 	Fields []string
 }
 
 // fieldsOf returns a pointer to each field of s, by the name of its flag.
-func fieldsOf(s *discovery.Service) map[string]any {
+func fieldsOf(s *registry.Service) map[string]any {
 	return map[string]any{
 		"affinity": &s.Affinity, "alias": &s.Aliases, "best-priority-only": &s.BestPriorityOnly,
 		"dns-ttl": &s.DNSTTL, "empty-answer": &s.EmptyAnswer, "external-name": &s.ExternalName,
@@ -32,10 +32,10 @@ func fieldsOf(s *discovery.Service) map[string]any {
 }
 
 // PolicyFields returns the names of a policy's fields, which are those of the flags of "service set".
-func PolicyFields() []string { return sortedKeys(fieldsOf(new(discovery.Service))) }
+func PolicyFields() []string { return sortedKeys(fieldsOf(new(registry.Service))) }
 
 // applyTo sets p's fields in s.
-func (p Policy) applyTo(s *discovery.Service) {
+func (p Policy) applyTo(s *registry.Service) {
 	from, to := fieldsOf(&p.Service), fieldsOf(s)
 	for _, name := range p.Fields {
 		reflect.ValueOf(to[name]).Elem().Set(reflect.ValueOf(from[name]).Elem())
@@ -44,7 +44,7 @@ func (p Policy) applyTo(s *discovery.Service) {
 }
 
 // compare returns the effect of p on the stored policy.
-func (p Policy) compare(stored discovery.Service, exists bool) Difference {
+func (p Policy) compare(stored registry.Service, exists bool) Difference {
 	before, after := Policy{stored, p.Fields}.describe(), p.describe()
 	if p.Reason != "" && p.Reason != stored.Reason {
 		after.add("reason", scalar(p.Reason))
@@ -81,7 +81,7 @@ func (p Policy) describe() (f fields) {
 }
 
 func parsePolicy(entry yamlfile.Field) (_ string, p Policy, err error) {
-	if p.NS, p.Name, err = discovery.ParseService(entry.Name); err != nil {
+	if p.NS, p.Name, err = registry.ParseService(entry.Name); err != nil {
 		return entry.Name, p, err
 	}
 	if entry.Kind != yamlfile.Section {
@@ -90,7 +90,7 @@ func parsePolicy(entry yamlfile.Field) (_ string, p Policy, err error) {
 
 	for _, f := range entry.Fields {
 		// A field is validated alone, so that an error has its line.
-		one := Policy{Service: discovery.Service{NS: p.NS, Name: p.Name, Reason: p.Reason}}
+		one := Policy{Service: registry.Service{NS: p.NS, Name: p.Name, Reason: p.Reason}}
 		if invalid := one.parseField(f); invalid != nil {
 			err = errors.Join(err, invalid)
 			continue
@@ -124,7 +124,7 @@ func (p *Policy) parseField(f yamlfile.Field) (err error) {
 	for i, dc := range p.Failover {
 		p.Failover[i] = strings.ToLower(dc)
 	}
-	if invalid, ok := errors.AsType[*discovery.FieldError](p.Validate()); ok {
+	if invalid, ok := errors.AsType[*registry.FieldError](p.Validate()); ok {
 		return fieldError(f, invalid.Problem, invalid.Remedy)
 	}
 	return nil

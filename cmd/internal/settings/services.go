@@ -4,21 +4,21 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
 // SetPolicy stores p, unless that would change nothing or dryRun is set. It returns the revision at which
 // the stored policy was written.
 func (c Cluster) SetPolicy(ctx context.Context, p Policy, dryRun bool) (d Difference, revision int64, _ error) {
-	r, err := c.get(ctx, discovery.ServiceKey(p.NS, p.Name))
+	r, err := c.get(ctx, registry.ServiceKey(p.NS, p.Name))
 	if err != nil {
 		return d, 0, err
 	}
 	kv, _ := r.First()
-	s, err := discovery.DecodeService(p.NS, p.Name, kv.Value)
+	s, err := registry.DecodeService(p.NS, p.Name, kv.Value)
 	d = p.compare(s, err == nil)
 
 	p.applyTo(&s)
@@ -34,8 +34,8 @@ func (c Cluster) SetPolicy(ctx context.Context, p Policy, dryRun bool) (d Differ
 
 // writePolicy sets p's fields, and keeps what others write to the remaining ones meanwhile.
 func (c Cluster) writePolicy(ctx context.Context, p Policy) (revision int64, _ error) {
-	store := &discovery.Noted{Store: c.Client}
-	_, err := discovery.NewRegistry(discovery.RegistryConfig{Store: store}).ChangeService(ctx, p.NS, p.Name, p.applyTo)
+	store := &registry.Noted{Store: c.Client}
+	_, err := registry.New(registry.Config{Store: store}).ChangeService(ctx, p.NS, p.Name, p.applyTo)
 	return store.Rev, err
 }
 
@@ -44,8 +44,8 @@ func (c Cluster) readServices(ctx context.Context, s *state) error {
 	s.services = map[string]Policy{}
 	all := PolicyFields()
 	for _, kv := range r.KVs {
-		_, ref, _ := discovery.ParseKey(kv.Key) // an invalid key yields an invalid name
-		policy, err := discovery.DecodeService(ref.NS, ref.Svc, kv.Value)
+		_, ref, _ := registry.ParseKey(kv.Key) // an invalid key yields an invalid name
+		policy, err := registry.DecodeService(ref.NS, ref.Svc, kv.Value)
 		if err != nil || policy.Validate() != nil {
 			s.invalid = append(s.invalid, kv.Key)
 			continue
@@ -66,7 +66,7 @@ func (p *planner) planServices() {
 		o, want := object{Services, name}, p.want.services[name]
 		have, exists := p.have.services[name]
 		want.By = p.By
-		if p.Prune || invalid[discovery.ServiceKey(want.NS, want.Name)] {
+		if p.Prune || invalid[registry.ServiceKey(want.NS, want.Name)] {
 			want.Fields = all
 		} else if omitted := (Policy{have.Service, MissingFrom(all, want.Fields)}).describe(); len(omitted) > 0 {
 			p.prune(o.change(Compare(true, omitted, nil)))
@@ -85,7 +85,7 @@ func (p *planner) planServices() {
 	for _, name := range unlisted(p.have.services, p.want.services) {
 		if o, have := (object{Services, name}), p.have.services[name]; p.prune(o.deletion(have.describe())) {
 			p.addStep(deleteKeys, o, func(ctx context.Context) error {
-				_, err := p.Client.Delete(ctx, discovery.ServiceKey(have.NS, have.Name))
+				_, err := p.Client.Delete(ctx, registry.ServiceKey(have.NS, have.Name))
 				return err
 			})
 		}

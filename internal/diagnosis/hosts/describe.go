@@ -4,10 +4,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/clip"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A Summary describes a host in the inspection API and in the output of commands. Fields whose
@@ -64,7 +64,7 @@ func (h *Host) Summarize(override []byte) Summary {
 	}
 	if override != nil {
 		// Like the registry, treat an undecodable override as one that stops traffic.
-		o, _ := discovery.DecodeOverride(discovery.Ref{ID: h.Name}, override)
+		o, _ := registry.DecodeOverride(registry.Ref{ID: h.Name}, override)
 		s.Override = &Override{Admin: o.Admin, By: clip.After(o.By, maxText), Reason: clip.After(o.Reason, maxText)}
 		if o.UntilUnix > 0 {
 			s.Override.Until = encodable(time.Unix(o.UntilUnix, 0))
@@ -102,12 +102,12 @@ func (s Source) Describe(h *Host) []Instance {
 		if !may(ref.HealthKey()) {
 			health = nil
 		}
-		if !may(ref.OverrideKey()) || !may(discovery.NodeOverrideKey(h.Name)) {
+		if !may(ref.OverrideKey()) || !may(registry.NodeOverrideKey(h.Name)) {
 			override = nil
 		}
-		status := discovery.Effective(&v.Instance, health, override, v.Suspect && may(discovery.SuspectMark))
+		status := registry.Effective(&v.Instance, health, override, v.Suspect && may(registry.SuspectMark))
 		if status.Serving() && !v.Status.Serving() {
-			status = discovery.StatusUnknown
+			status = registry.StatusUnknown
 		}
 		in := Instance{Service: hostrecord.ServiceName(ref.NS, ref.Svc), ID: ref.ID, Status: status.String(), Serving: v.Serving, Worker: v.Instance.Worker}
 		if health != nil {

@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestSummaryOfAnyRecordIsSmallAndEncodable(t *testing.T) {
@@ -31,8 +31,8 @@ func TestSummaryOfAnyRecordIsSmallAndEncodable(t *testing.T) {
 
 func TestInstancesShowOnlyReadableHealth(t *testing.T) {
 	failing := instance("a", "web", "a", liveLease)
-	failing.Health = &discovery.Health{Status: discovery.StatusCritical, Reason: "refused"}
-	s := Source{Registry: catalog.FromRecords(1, []discovery.Record{failing}), Lease: lookUpLease}
+	failing.Health = &registry.Health{Status: registry.StatusCritical, Reason: "refused"}
+	s := Source{Registry: catalog.FromRecords(1, []registry.Record{failing}), Lease: lookUpLease}
 	for granted, want := range map[string]string{"/": "CRITICAL refused", InstancePrefix: "UNKNOWN "} {
 		s.Readable = func(r interval.Range) bool { return strings.HasPrefix(r.Begin(), granted) }
 		h, _ := s.Get("a")

@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 )
 
@@ -255,7 +255,7 @@ func (a *access) mayReadService(ns, svc string) bool {
 	name := catalog.ServiceName{NS: ns, Name: svc}
 	may, known := a.services[name]
 	if !known {
-		may = a.readable(interval.Prefix([]byte(discovery.Ref{NS: ns, Svc: svc}.InstanceKey())))
+		may = a.readable(interval.Prefix([]byte(registry.Ref{NS: ns, Svc: svc}.InstanceKey())))
 		a.services[name] = may
 	}
 	return may

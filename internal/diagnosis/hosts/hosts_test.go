@@ -9,11 +9,11 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const (
@@ -26,9 +26,12 @@ func lookUpLease(id int64) (exists, suspect bool) {
 	return id == liveLease || id == suspectLease, id == suspectLease
 }
 
-func instance(node, svc, owner string, lease int64) discovery.Record {
-	in := discovery.Instance{NS: "default", Svc: svc, ID: node, Node: node, Owner: owner, Endpoints: []discovery.Endpoint{{Addr: "10.0.0.9", Port: 80}}}
-	return discovery.Record{Ref: in.Ref(), Instance: in, Lease: lease}
+func instance(node, svc, owner string, lease int64) registry.Record {
+	in := registry.Instance{
+		NS: "default", Svc: svc, ID: node, Node: node, Owner: owner,
+		Endpoints: []registry.Endpoint{{Addr: "10.0.0.9", Port: 80}},
+	}
+	return registry.Record{Ref: in.Ref(), Instance: in, Lease: lease}
 }
 
 func entry(name string, h hostrecord.Host) *Entry[hostrecord.Host] {
@@ -41,24 +44,40 @@ func TestStateCombinesRecordAndInstances(t *testing.T) {
 	lost := entry("a", hostrecord.Host{Lease: goneLease, Lost: then})
 	for name, c := range map[string]struct {
 		record    *Entry[hostrecord.Host]
-		instances []discovery.Record
+		instances []registry.Record
 		state     hostrecord.State
 		recorded  bool
 	}{
-		"no services":           {entry("a", hostrecord.Host{Lease: liveLease}), nil, hostrecord.Up, true},
-		"overdue":               {entry("a", hostrecord.Host{Lease: suspectLease}), nil, hostrecord.Suspect, true},
-		"before the sweep":      {entry("a", hostrecord.Host{Lease: goneLease}), nil, hostrecord.Lost, true},
-		"left":                  {entry("a", hostrecord.Host{Left: then}), nil, hostrecord.Left, true},
-		"registry behind":       {lost, []discovery.Record{instance("a", "web", "a", goneLease)}, hostrecord.Lost, true},
-		"another program":       {lost, []discovery.Record{instance("a", "web", "sdk", liveLease)}, hostrecord.Lost, true},
-		"downgraded agent":      {lost, []discovery.Record{instance("a", "web", "a", liveLease)}, hostrecord.Up, false},
-		"inferred and returned": {entry("a", hostrecord.Host{Inferred: true, Lost: then}), []discovery.Record{instance("a", "web", "sdk", liveLease)}, hostrecord.Up, false},
-		"old agent":             {nil, []discovery.Record{instance("a", "db", "", suspectLease), instance("a", "web", "a", liveLease)}, hostrecord.Up, false},
-		"old agent, overdue":    {nil, []discovery.Record{instance("a", "db", "", 0), instance("a", "web", "a", suspectLease)}, hostrecord.Suspect, false},
-		"permanent":             {nil, []discovery.Record{instance("a", "db", "", 0)}, hostrecord.Up, false},
-		"before a restore":      {nil, []discovery.Record{instance("a", "db", "a", goneLease)}, Unknown, false},
-		"malformed":             {malformed, nil, Unknown, false},
-		"malformed, running":    {malformed, []discovery.Record{instance("a", "web", "a", liveLease)}, hostrecord.Up, false},
+		"no services":      {entry("a", hostrecord.Host{Lease: liveLease}), nil, hostrecord.Up, true},
+		"overdue":          {entry("a", hostrecord.Host{Lease: suspectLease}), nil, hostrecord.Suspect, true},
+		"before the sweep": {entry("a", hostrecord.Host{Lease: goneLease}), nil, hostrecord.Lost, true},
+		"left":             {entry("a", hostrecord.Host{Left: then}), nil, hostrecord.Left, true},
+		"registry behind":  {lost, []registry.Record{instance("a", "web", "a", goneLease)}, hostrecord.Lost, true},
+		"another program": {
+			lost, []registry.Record{instance("a", "web", "sdk", liveLease)}, hostrecord.Lost, true,
+		},
+		"downgraded agent": {lost, []registry.Record{instance("a", "web", "a", liveLease)}, hostrecord.Up, false},
+		"inferred and returned": {
+			entry("a", hostrecord.Host{Inferred: true, Lost: then}),
+			[]registry.Record{instance("a", "web", "sdk", liveLease)},
+			hostrecord.Up, false,
+		},
+		"old agent": {
+			nil,
+			[]registry.Record{instance("a", "db", "", suspectLease), instance("a", "web", "a", liveLease)},
+			hostrecord.Up, false,
+		},
+		"old agent, overdue": {
+			nil,
+			[]registry.Record{instance("a", "db", "", 0), instance("a", "web", "a", suspectLease)},
+			hostrecord.Suspect, false,
+		},
+		"permanent":        {nil, []registry.Record{instance("a", "db", "", 0)}, hostrecord.Up, false},
+		"before a restore": {nil, []registry.Record{instance("a", "db", "a", goneLease)}, Unknown, false},
+		"malformed":        {malformed, nil, Unknown, false},
+		"malformed, running": {
+			malformed, []registry.Record{instance("a", "web", "a", liveLease)}, hostrecord.Up, false,
+		},
 	} {
 		s := Source{Registry: catalog.FromRecords(1, c.instances), Lease: lookUpLease}
 		if c.record != nil {
@@ -74,9 +93,15 @@ func TestListOmitsWhatTheCallerMayNotRead(t *testing.T) {
 	worker := instance("d", "jobs", "d", liveLease)
 	worker.Instance.Worker, worker.Instance.Endpoints = true, nil
 	s := Source{
-		Records:  []*Entry[hostrecord.Host]{entry("a", hostrecord.Host{Lease: liveLease, Addr: "10.0.0.1", Services: []string{"db", "web"}}), entry("b", hostrecord.Host{})},
-		Registry: catalog.FromRecords(1, []discovery.Record{instance("a", "db", "a", liveLease), instance("c", "db", "c", liveLease), worker, instance("a", "web", "a", liveLease)}),
-		Lease:    lookUpLease,
+		Records: []*Entry[hostrecord.Host]{
+			entry("a", hostrecord.Host{Lease: liveLease, Addr: "10.0.0.1", Services: []string{"db", "web"}}),
+			entry("b", hostrecord.Host{}),
+		},
+		Registry: catalog.FromRecords(1, []registry.Record{
+			instance("a", "db", "a", liveLease), instance("c", "db", "c", liveLease),
+			worker, instance("a", "web", "a", liveLease),
+		}),
+		Lease: lookUpLease,
 	}
 	for granted, want := range map[string]string{
 		"/":                            "a 10.0.0.1 [db web];b  [];c 10.0.0.9 [db];d  [jobs];",

@@ -1,8 +1,8 @@
 package problem
 
 import (
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/verdict"
 )
 
@@ -14,13 +14,13 @@ func (e *evaluation) visibility(n catalog.ServiceName) visibility {
 	if e.wholeRegistry {
 		return visibility{true, true, true}
 	}
-	all := discovery.Ref{NS: n.NS, Svc: n.Name}
+	all := registry.Ref{NS: n.NS, Svc: n.Name}
 	if !e.mayReadPrefix(all.InstanceKey()) {
 		return visibility{}
 	}
 	return visibility{
 		instances: true, health: e.mayReadPrefix(all.HealthKey()),
-		overrides: e.mayReadPrefix(all.OverrideKey()) && e.mayReadPrefix(discovery.NodeOverrideKey("")),
+		overrides: e.mayReadPrefix(all.OverrideKey()) && e.mayReadPrefix(registry.NodeOverrideKey("")),
 	}
 }
 
@@ -39,7 +39,7 @@ const (
 // condition classifies an instance by what the caller may read. Whether an instance gets traffic is
 // never secret, because DNS shows it. Neither is that it is suspect.
 func (sees visibility) condition(i *catalog.InstanceView) condition {
-	if i.Status == discovery.StatusPassing || i.Status == discovery.StatusSuspect {
+	if i.Status == registry.StatusPassing || i.Status == registry.StatusSuspect {
 		return verdict.ConditionOf(i.Status, nil)
 	}
 	health, override := i.Health, i.Override
@@ -49,7 +49,7 @@ func (sees visibility) condition(i *catalog.InstanceView) condition {
 	if !sees.overrides {
 		override = nil
 	}
-	status := discovery.Effective(&i.Instance, health, override, false)
+	status := registry.Effective(&i.Instance, health, override, false)
 	if status.Serving() && !i.Serving && !i.Status.Serving() {
 		return concealed
 	}

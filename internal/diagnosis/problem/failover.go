@@ -3,9 +3,9 @@ package problem
 import (
 	"slices"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
@@ -23,13 +23,13 @@ func (e *evaluation) failoverTarget(v *catalog.ServiceView) string {
 }
 
 func (e *evaluation) mayReadReplica(dc string, v *catalog.ServiceView) bool {
-	return e.wholeRegistry || e.mayReadPrefix(linkstate.Key(dc, discovery.Ref{NS: v.NS, Svc: v.Name}.InstanceKey()))
+	return e.wholeRegistry || e.mayReadPrefix(linkstate.Key(dc, registry.Ref{NS: v.NS, Svc: v.Name}.InstanceKey()))
 }
 
 // failoverList returns the other data centres in a service's failover list, or nil if the caller
 // may not read the policy. The service may be nil.
 func (e *evaluation) failoverList(v *catalog.ServiceView) []string {
-	if v == nil || len(v.Policy.Failover) == 0 || !e.mayReadKey(discovery.ServiceKey(v.NS, v.Name)) {
+	if v == nil || len(v.Policy.Failover) == 0 || !e.mayReadKey(registry.ServiceKey(v.NS, v.Name)) {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(v.Policy.Failover), func(dc string) bool { return dc == e.Registry.DC() })

@@ -5,15 +5,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
 // failOver gives the service "web" a failover list. None of its data centres is linked.
 func (w *world) failOver(dcs ...string) {
-	w.policy = &discovery.Service{NS: "default", Name: "web", Failover: dcs}
+	w.policy = &registry.Service{NS: "default", Name: "web", Failover: dcs}
 }
 
 func TestServiceThatReliesOnFailoverIsDownWithoutIt(t *testing.T) {
@@ -23,7 +23,7 @@ func TestServiceThatReliesOnFailoverIsDownWithoutIt(t *testing.T) {
 		"vanished":         {stage: func(w *world) { w.failOver("eu"); w.vanish("default/web", "h1", 5) }, ids: "!service_vanished/web"},
 		"one replica hidden": {stage: func(w *world) {
 			w.failOver("eu", "ap")
-			w.grants = []string{discovery.Prefix, linkstate.Root("eu")}
+			w.grants = []string{registry.Prefix, linkstate.Root("eu")}
 		}},
 		"policy hidden": {stage: func(w *world) { w.failOver("eu"); w.grants = []string{web.InstanceKey(), linkstate.Prefix} }},
 	})
@@ -31,7 +31,7 @@ func TestServiceThatReliesOnFailoverIsDownWithoutIt(t *testing.T) {
 
 func TestOutageMentionsAFailoverThatTheCallerCannotSee(t *testing.T) {
 	const down, caveat = "!service_down/web", "may be answered from another data centre"
-	narrow := func(w *world) { w.failOver("eu"); w.grants = []string{discovery.Prefix, hostrecord.HostPrefix} }
+	narrow := func(w *world) { w.failOver("eu"); w.grants = []string{registry.Prefix, hostrecord.HostPrefix} }
 	run(t, map[string]scenario{
 		"down": {stage: func(w *world) { narrow(w); w.add("web/a", crit, 1) }, ids: down, has: []string{caveat, "output of a"}},
 		"protected": {
@@ -85,7 +85,9 @@ func TestFailoverNamesItsCommonestCause(t *testing.T) {
 func TestFailoverNamesItsLatestCause(t *testing.T) {
 	for failed, cause := range map[int]string{2: "cause.instance_critical_output", 8: "cause.suspects"} {
 		const expired = 5
-		w := &world{times: map[string]time.Time{fmt.Sprintf("%s%016x", discovery.SuspectMark, suspectLease): ago(expired)}}
+		w := &world{
+			times: map[string]time.Time{fmt.Sprintf("%s%016x", registry.SuspectMark, suspectLease): ago(expired)},
+		}
 		for _, name := range []string{"web/a", "web/b"} {
 			r := w.add(name, pass, 9)
 			r.Suspect, r.Lease = true, suspectLease

@@ -8,12 +8,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/simbug"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const (
@@ -189,7 +189,7 @@ func (e *evaluation) firstOutage(l loss) (first Start) {
 // splitService is the inverse of [hostrecord.ServiceName].
 func splitService(name string) catalog.ServiceName {
 	svc, ns, _ := strings.Cut(name, ".")
-	return catalog.ServiceName{NS: cmp.Or(ns, discovery.DefaultNamespace), Name: svc}
+	return catalog.ServiceName{NS: cmp.Or(ns, registry.DefaultNamespace), Name: svc}
 }
 
 // accountsFor reports whether the loss of the hosts explains why a service has no instance. It does
@@ -207,7 +207,7 @@ func (e *evaluation) accountsFor(group []host, n catalog.ServiceName) bool {
 
 func (e *evaluation) describeLoss(l loss) Problem {
 	l.others = slices.DeleteFunc(l.others, func(name string) bool {
-		_, _, err := discovery.ParseService(name)
+		_, _, err := registry.ParseService(name)
 		return err != nil
 	})
 	for _, names := range [][]string{l.gone, l.remote, l.others} {

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/diagnosis/hosts"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestLostHostIsOneProblem(t *testing.T) {
@@ -68,7 +68,7 @@ func TestLossOfADrainedHostIsNoProblem(t *testing.T) {
 		"malformed override": {stage: func(w *world) {
 			lose(w)
 			w.add("web/a", pass, 9)
-			w.overrides[discovery.NodeOverrideKey("h7")] = []byte("{")
+			w.overrides[registry.NodeOverrideKey("h7")] = []byte("{")
 		}, ids: "host_lost/h7"},
 		"unreadable override": {stage: func(w *world) {
 			lose(w)

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // An Index selects the services that the rules must examine. It reads the instances of only those
@@ -45,7 +45,7 @@ func (x *Index) Unwell(snap *catalog.Snapshot) []*catalog.ServiceView {
 }
 
 func isWell(v *catalog.ServiceView) bool {
-	impaired := func(i *catalog.InstanceView) bool { return i.Status != discovery.StatusPassing }
+	impaired := func(i *catalog.InstanceView) bool { return i.Status != registry.StatusPassing }
 	if len(v.Instances) == 0 && (len(v.Workers) == 0 || len(v.Policy.Failover) > 0) {
 		return false
 	}

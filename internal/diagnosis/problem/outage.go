@@ -3,10 +3,10 @@ package problem
 import (
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/verdict"
 )
 
@@ -35,7 +35,7 @@ func Outages(s *State) map[catalog.ServiceName]Outage {
 			o.Start = o.later(e.silentSince(e.latest(c, silent)))
 		}
 		if o.Since.IsZero() && c.total() == 0 && e.minHealthy(n) > 0 {
-			o.Start = e.History.Written(discovery.ServiceKey(n.NS, n.Name))
+			o.Start = e.History.Written(registry.ServiceKey(n.NS, n.Name))
 		}
 		if node := e.lostHost(n); node != "" && e.ownFacts(c).severity() != Critical {
 			o.LostHost = node
@@ -77,7 +77,7 @@ func (e *evaluation) inOutage(n catalog.ServiceName) bool {
 // the caller may not read the policy.
 func (e *evaluation) minHealthy(n catalog.ServiceName) int {
 	v := e.Registry.Service(n.NS, n.Name)
-	if v == nil || v.Policy.MinHealthy == 0 || !e.mayReadKey(discovery.ServiceKey(n.NS, n.Name)) {
+	if v == nil || v.Policy.MinHealthy == 0 || !e.mayReadKey(registry.ServiceKey(n.NS, n.Name)) {
 		return 0
 	}
 	return int(v.Policy.MinHealthy)
@@ -92,7 +92,7 @@ func (e *evaluation) describeShortage(n catalog.ServiceName, c *census) Problem 
 		Cause: phrase.New("cause.service_short"), Remedy: phrase.New("remedy.service_short", args...),
 	}
 	if !e.inOutage(n) {
-		p.Start = p.later(e.History.Written(discovery.ServiceKey(n.NS, n.Name)))
+		p.Start = p.later(e.History.Written(registry.ServiceKey(n.NS, n.Name)))
 	}
 	p.AtLeast = true
 	if c.total() == 0 {

@@ -5,13 +5,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/verdict"
 )
 
 func TestServiceIsJudgedByItsMinimum(t *testing.T) {
-	type statuses = []discovery.Status
+	type statuses = []registry.Status
 	const degraded, down = "service_degraded/web", "!service_down/web"
 	for name, c := range map[string]struct {
 		min       uint32
@@ -31,7 +31,7 @@ func TestServiceIsJudgedByItsMinimum(t *testing.T) {
 	} {
 		var staged *world
 		run(t, map[string]scenario{name: {ids: c.ids, has: []string{c.text}, stage: func(w *world) {
-			staged, w.policy = w, &discovery.Service{NS: "default", Name: "web", MinHealthy: c.min}
+			staged, w.policy = w, &registry.Service{NS: "default", Name: "web", MinHealthy: c.min}
 			for i, status := range c.instances {
 				w.add(fmt.Sprint("web/i", i), status, 1)
 			}
@@ -59,7 +59,7 @@ func TestMinimumDoesNotHideALostTag(t *testing.T) {
 			has = []string{"service_degraded_tag"}
 		}
 		run(t, map[string]scenario{c.failing: {ids: c.ids, has: has, stage: func(w *world) {
-			staged, w.policy = w, &discovery.Service{NS: "default", Name: "web", MinHealthy: 1}
+			staged, w.policy = w, &registry.Service{NS: "default", Name: "web", MinHealthy: 1}
 			w.add("web/a", crit, 1).Instance.Tags = strings.Fields(c.failing)
 			w.add("web/b", pass, 9).Instance.Tags = strings.Fields(c.healthy)
 		}}})
@@ -73,7 +73,7 @@ func TestMinimumDoesNotHideALostTag(t *testing.T) {
 func TestExternalNameExcusesNoOutage(t *testing.T) {
 	external := func(stage func(*world)) func(*world) {
 		return func(w *world) {
-			w.policy = &discovery.Service{NS: "default", Name: "web", ExternalName: "web.example.org"}
+			w.policy = &registry.Service{NS: "default", Name: "web", ExternalName: "web.example.org"}
 			stage(w)
 		}
 	}
@@ -117,9 +117,9 @@ func TestRecordedOutageHasNoExcuse(t *testing.T) {
 }
 
 func TestDrainOfAPrimaryPagesUnlessItsReplicasAreDrained(t *testing.T) {
-	stage := func(drained, other discovery.Status, minutes int) func(*world) {
+	stage := func(drained, other registry.Status, minutes int) func(*world) {
 		return func(w *world) {
-			w.policy = &discovery.Service{NS: "default", Name: "web", MinHealthy: 1}
+			w.policy = &registry.Service{NS: "default", Name: "web", MinHealthy: 1}
 			w.drain(w.add("web/a", drained, 0), 5)
 			w.add("web/b", other, minutes)
 		}

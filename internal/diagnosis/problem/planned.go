@@ -5,9 +5,9 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/verdict"
 )
 
@@ -15,19 +15,19 @@ import (
 const maxRecordedInstances = 16
 
 // withdrawal returns the drain or maintenance in an override key, or nil if the caller sees none.
-func (e *evaluation) withdrawal(key string) *discovery.Override {
+func (e *evaluation) withdrawal(key string) *registry.Override {
 	value := e.History.Value(key)
 	if value == nil || !e.mayReadKey(key) {
 		return nil
 	}
-	if o, err := discovery.DecodeOverride(discovery.Ref{}, value); err == nil && o.Admin != "" {
+	if o, err := registry.DecodeOverride(registry.Ref{}, value); err == nil && o.Admin != "" {
 		return &o
 	}
 	return nil
 }
 
-func (e *evaluation) plannedAbsence(node string) *discovery.Override {
-	return e.withdrawal(discovery.NodeOverrideKey(node))
+func (e *evaluation) plannedAbsence(node string) *registry.Override {
+	return e.withdrawal(registry.NodeOverrideKey(node))
 }
 
 // A tally holds what the current drains of a service cover.
@@ -42,8 +42,8 @@ type tally struct {
 
 // drainsOf returns the revisions of each override key that withdraws an instance, which may be gone.
 func (e *evaluation) drainsOf(n catalog.ServiceName, id, node string) (drains []Withdrawal) {
-	ref := discovery.Ref{NS: n.NS, Svc: n.Name, ID: id}
-	for _, key := range []string{ref.OverrideKey(), discovery.NodeOverrideKey(node)} {
+	ref := registry.Ref{NS: n.NS, Svc: n.Name, ID: id}
+	for _, key := range []string{ref.OverrideKey(), registry.NodeOverrideKey(node)} {
 		if e.withdrawal(key) != nil {
 			drains = append(drains, e.History.Withdrawal(key))
 		}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/clip"
 	"github.com/musterhq/muster/internal/base/interval"
@@ -16,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/diagnosis/hosts"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
@@ -181,7 +181,7 @@ type History interface {
 	Deleted(prefix string) Start
 	// Starting returns the time since which an instance has been starting. An agent that restarts
 	// writes the instance again, which does not change that time.
-	Starting(ref discovery.Ref) Start
+	Starting(ref registry.Ref) Start
 	// Value returns the current value of a key, or nil.
 	Value(key string) []byte
 	// Removed returns the instances of a service that were removed after its last outage ended or

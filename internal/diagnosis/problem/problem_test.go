@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/base/termescape"
@@ -18,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/diagnosis/hosts"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
@@ -31,13 +31,13 @@ const liveLease, suspectLease = 1, 2
 // A world builds a State. It is also the State's History.
 type world struct {
 	State
-	records []discovery.Record
-	policy  *discovery.Service
+	records []registry.Record
+	policy  *registry.Service
 	times   map[string]time.Time // of the last write to a key, or of the last deletion under a prefix
 	grants  []string             // the readable prefixes; nil allows all
 
-	overrides map[string][]byte    // by key
-	removed   []discovery.Instance // since the last drain
+	overrides map[string][]byte   // by key
+	removed   []registry.Instance // since the last drain
 
 	linksUnread bool // the member has not loaded the replicas of other data centres
 }
@@ -47,7 +47,7 @@ func (w *world) Deleted(prefix string) Start { return Start{Since: w.times[prefi
 
 func (w *world) WrittenAfter(key string, _ int64) Start { return w.Written(key) }
 
-func (w *world) Starting(ref discovery.Ref) Start { return w.Written(ref.InstanceKey()) }
+func (w *world) Starting(ref registry.Ref) Start { return w.Written(ref.InstanceKey()) }
 
 func (w *world) Value(key string) []byte { return w.overrides[key] }
 
@@ -62,29 +62,33 @@ func (w *world) Withdrawal(key string) Withdrawal { return Withdrawal{key, 1, 1,
 
 // drainHost drains a host that has no instances.
 func (w *world) drainHost(node string) {
-	o := discovery.Override{Admin: discovery.AdminDrain, By: "ann", Reason: "kernel", UntilUnix: ago(-60).Unix()}
-	w.overrides[discovery.NodeOverrideKey(node)] = o.Encode()
+	o := registry.Override{Admin: registry.AdminDrain, By: "ann", Reason: "kernel", UntilUnix: ago(-60).Unix()}
+	w.overrides[registry.NodeOverrideKey(node)] = o.Encode()
 }
 
 // add registers an instance, named as in "web/a", on the host h1. The result is valid until the
 // next call.
-func (w *world) add(name string, status discovery.Status, minutes int) *discovery.Record {
-	ref, _ := discovery.ParseRef(name)
-	r := discovery.Record{Ref: ref, Lease: liveLease, Instance: discovery.Instance{NS: ref.NS, Svc: ref.Svc, ID: ref.ID, Node: "h1"}}
+func (w *world) add(name string, status registry.Status, minutes int) *registry.Record {
+	ref, _ := registry.ParseRef(name)
+	r := registry.Record{
+		Ref: ref, Lease: liveLease, Instance: registry.Instance{NS: ref.NS, Svc: ref.Svc, ID: ref.ID, Node: "h1"},
+	}
 	switch status {
-	case discovery.StatusStarting:
-		r.Instance.State = discovery.StateStarting
-	case discovery.StatusDraining:
-		r.Instance.State = discovery.StateDraining
+	case registry.StatusStarting:
+		r.Instance.State = registry.StateStarting
+	case registry.StatusDraining:
+		r.Instance.State = registry.StateDraining
 	default:
-		r.Health = &discovery.Health{Status: status, SinceUnixMS: ago(minutes).UnixMilli(), Reason: "output of " + ref.ID}
+		r.Health = &registry.Health{
+			Status: status, SinceUnixMS: ago(minutes).UnixMilli(), Reason: "output of " + ref.ID,
+		}
 	}
 	w.records, w.times[ref.InstanceKey()] = append(w.records, r), ago(minutes)
 	return &w.records[len(w.records)-1]
 }
 
-func (w *world) drain(r *discovery.Record, minutes int) {
-	r.Override = &discovery.Override{Admin: discovery.AdminDrain, By: "ann", UntilUnix: ago(-60).Unix()}
+func (w *world) drain(r *registry.Record, minutes int) {
+	r.Override = &registry.Override{Admin: registry.AdminDrain, By: "ann", UntilUnix: ago(-60).Unix()}
 	w.times[r.Ref.OverrideKey()], w.overrides[r.Ref.OverrideKey()] = ago(minutes), r.Override.Encode()
 }
 
@@ -175,7 +179,7 @@ func TestClusterTroublesAreGroupedByCause(t *testing.T) {
 		"filling store":   {stage: func(w *world) { w.trouble("quota_history") }, ids: StoreQuotaID},
 		"order": {stage: func(w *world) {
 			w.trouble("slow_disk m1", "corrupt")
-			w.add("web/a", discovery.StatusCritical, 1)
+			w.add("web/a", registry.StatusCritical, 1)
 		}, ids: "!cluster/corrupt !service_down/web cluster/slow_disk/m1"},
 	})
 }
@@ -214,12 +218,12 @@ func TestShellWord(t *testing.T) {
 
 func TestIndexFollowsSnapshots(t *testing.T) {
 	var x Index
-	var instances []discovery.Instance
+	var instances []registry.Instance
 	for i := range 3 {
-		instances = append(instances, discovery.Instance{NS: "default", Svc: fmt.Sprint("s", i), ID: "a"})
+		instances = append(instances, registry.Instance{NS: "default", Svc: fmt.Sprint("s", i), ID: "a"})
 	}
 	healthy := catalog.NewSnapshot(1, instances...)
-	failed := healthy.WithHealth(instances[1].Ref(), &discovery.Health{Status: discovery.StatusCritical})
+	failed := healthy.WithHealth(instances[1].Ref(), &registry.Health{Status: registry.StatusCritical})
 	for i, snap := range []*catalog.Snapshot{nil, healthy, failed, failed, healthy, failed.WithHealth(instances[1].Ref(), nil)} {
 		if got := x.Unwell(snap); (snap == failed) != (len(got) == 1 && got[0].Name == "s1") || len(got) > 1 {
 			t.Errorf("step %d: %v", i, got)

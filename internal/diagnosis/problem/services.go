@@ -6,12 +6,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/diagnosis/hosts"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/registry/verdict"
 )
@@ -76,7 +76,7 @@ func (e *evaluation) overdue(i *catalog.InstanceView) bool {
 // stuckStarting returns the instances that have been starting for longer than Grace.
 func (e *evaluation) stuckStarting(c *census) []*catalog.InstanceView {
 	return slices.DeleteFunc(c.in(changing), func(i *catalog.InstanceView) bool {
-		return i.Instance.State != discovery.StateStarting || !e.overdue(i)
+		return i.Instance.State != registry.StateStarting || !e.overdue(i)
 	})
 }
 
@@ -96,11 +96,11 @@ func (e *evaluation) began(i *catalog.InstanceView, c condition) Start {
 		return e.silentSince(i)
 	case withdrawn:
 		if onNode(i) {
-			return e.History.Written(discovery.NodeOverrideKey(i.Instance.Node))
+			return e.History.Written(registry.NodeOverrideKey(i.Instance.Node))
 		}
 		return e.History.Written(ref.OverrideKey())
 	case changing:
-		if i.Instance.State == discovery.StateStarting {
+		if i.Instance.State == registry.StateStarting {
 			return e.History.Starting(ref)
 		}
 		return e.History.Written(ref.InstanceKey())
@@ -153,11 +153,11 @@ func (e *evaluation) lastChange(c *census) (last Start) {
 	}
 	// A draining or removed instance may have been unhealthy before, so it gives only a bound.
 	for _, i := range c.in(changing) {
-		if i.Instance.State == discovery.StateDraining {
+		if i.Instance.State == registry.StateDraining {
 			last = last.later(Start{e.began(i, changing).Since, true})
 		}
 	}
-	removed := e.History.Deleted(discovery.Ref{NS: c.NS, Svc: c.Name}.InstanceKey())
+	removed := e.History.Deleted(registry.Ref{NS: c.NS, Svc: c.Name}.InstanceKey())
 	return last.later(Start{removed.Since, true})
 }
 
@@ -217,7 +217,7 @@ func (e *evaluation) describeFailover(n catalog.ServiceName, c *census, dc strin
 	}
 	// The failover may have begun before the last loss, or only when the policy was set.
 	p.AtLeast = p.AtLeast || c.healthy()+c.count[silent] > 0
-	if key := discovery.ServiceKey(n.NS, n.Name); !p.Since.IsZero() && e.mayReadKey(key) {
+	if key := registry.ServiceKey(n.NS, n.Name); !p.Since.IsZero() && e.mayReadKey(key) {
 		p.Start = p.later(Start{e.History.Written(key).Since, true})
 	}
 	switch record := e.vanishedRecord(n); {
@@ -261,7 +261,7 @@ func addInstanceCause(p *Problem, c *census, cond condition, i *catalog.Instance
 	switch {
 	case cond == withdrawn:
 		kind, remedy = "cause.instance_drained", "remedy.service_resume"
-		if i.Override.Admin == discovery.AdminMaintenance {
+		if i.Override.Admin == registry.AdminMaintenance {
 			kind = "cause.instance_maintenance"
 		}
 		if onNode(i) {
@@ -270,13 +270,13 @@ func addInstanceCause(p *Problem, c *census, cond condition, i *catalog.Instance
 		kind, args = withOverride(kind, args, i.Override)
 	case cond == concealed:
 		kind, remedy = "cause.instance_concealed", "remedy.service_concealed"
-	case cond == changing && i.Instance.State == discovery.StateDraining:
+	case cond == changing && i.Instance.State == registry.StateDraining:
 		kind, remedy = "cause.instance_draining", "remedy.service_draining"
 	case cond == changing:
 		kind = "cause.instance_starting"
 	case cond == warning:
 		kind = "cause.instance_warning"
-	case i.Status == discovery.StatusUnknown && c.sees == visibility{true, true, true}:
+	case i.Status == registry.StatusUnknown && c.sees == visibility{true, true, true}:
 		kind, remedy, output = "cause.instance_undecodable", "remedy.service_undecodable", ""
 	default:
 		kind = "cause.instance_critical"
@@ -291,7 +291,7 @@ func addInstanceCause(p *Problem, c *census, cond condition, i *catalog.Instance
 }
 
 // withOverride adds the author, end and reason of an override to the kind and arguments of a phrase.
-func withOverride(kind string, args []any, o *discovery.Override) (string, []any) {
+func withOverride(kind string, args []any, o *registry.Override) (string, []any) {
 	var until any = "?" // a record that was written by hand may lack the time and the author
 	if o.UntilUnix > 0 {
 		until = time.Unix(o.UntilUnix, 0)

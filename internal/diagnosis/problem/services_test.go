@@ -5,20 +5,20 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/diagnosis/hosts"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const (
-	pass     = discovery.StatusPassing
-	warn     = discovery.StatusWarning
-	crit     = discovery.StatusCritical
-	starting = discovery.StatusStarting
-	draining = discovery.StatusDraining
+	pass     = registry.StatusPassing
+	warn     = registry.StatusWarning
+	crit     = registry.StatusCritical
+	starting = registry.StatusStarting
+	draining = registry.StatusDraining
 )
 
-var web = discovery.Ref{NS: "default", Svc: "web"}
+var web = registry.Ref{NS: "default", Svc: "web"}
 
 func TestServiceIsDownWithoutAHealthyInstance(t *testing.T) {
 	const down = "!service_down/web"
@@ -36,7 +36,7 @@ func TestServiceIsDownWithoutAHealthyInstance(t *testing.T) {
 		"worker":          {stage: func(w *world) { w.add("web/a", crit, 1).Instance.Worker = true }, ids: down},
 		"protected": {stage: func(w *world) {
 			w.add("web/a", crit, 1)
-			w.policy = &discovery.Service{NS: "default", Name: "web", ProtectThreshold: 0.5}
+			w.policy = &registry.Service{NS: "default", Name: "web", ProtectThreshold: 0.5}
 		}, ids: down, has: []string{"protection threshold"}},
 		"last one drained": {
 			stage: func(w *world) { w.add("web/a", crit, 9); w.drain(w.add("web/b", pass, 9), 1) },
@@ -47,8 +47,9 @@ func TestServiceIsDownWithoutAHealthyInstance(t *testing.T) {
 			ids:   down, has: []string{since(1), "output of a"},
 		},
 		"host in maintenance": {stage: func(w *world) {
-			w.add("web/a", pass, 9).Override = (*discovery.Override)(nil).OnNode("h1", &discovery.Override{Admin: discovery.AdminMaintenance, Reason: "disk"})
-			w.times[discovery.NodeOverrideKey("h1")] = ago(3)
+			w.add("web/a", pass, 9).Override = (*registry.Override)(nil).OnNode("h1",
+				&registry.Override{Admin: registry.AdminMaintenance, Reason: "disk"})
+			w.times[registry.NodeOverrideKey("h1")] = ago(3)
 		}, ids: "service_down/web", has: []string{since(3), "into maintenance", "disk", "node resume h1"}},
 		"stuck starting": {stage: func(w *world) { w.add("web/a", starting, 3) }, ids: down, has: []string{since(3), "not finished starting"}},
 		"vanished and starting": {
@@ -57,7 +58,9 @@ func TestServiceIsDownWithoutAHealthyInstance(t *testing.T) {
 		},
 		"stuck draining":      {stage: func(w *world) { w.add("web/a", draining, 3) }, ids: down, has: []string{"is draining"}},
 		"failed and starting": {stage: func(w *world) { w.add("web/a", crit, 1); w.add("web/b", starting, 0) }, ids: down, has: []string{since(1), "output of a"}},
-		"undecodable health":  {stage: func(w *world) { w.add("web/a", discovery.StatusUnknown, 1) }, ids: down, has: []string{"cannot be decoded"}},
+		"undecodable health": {stage: func(w *world) {
+			w.add("web/a", registry.StatusUnknown, 1)
+		}, ids: down, has: []string{"cannot be decoded"}},
 		"long output": {
 			stage: func(w *world) { w.add("web/a", crit, 1).Health.Reason = "\x1b\n" + strings.Repeat("é", maxText) },
 			ids:   down, has: []string{`\\x1b é`, "é…"}, lacks: strings.Repeat("é", maxText/2),
@@ -74,8 +77,8 @@ func TestServiceIsDegradedBySomeFailures(t *testing.T) {
 		},
 		"stuck starting": {stage: func(w *world) {
 			w.add("web/a", pass, 9)
-			w.add("web/b", crit, 7).Instance.State = discovery.StateStarting
-			w.add("web/c", crit, 4).Instance.State = discovery.StateStarting
+			w.add("web/b", crit, 7).Instance.State = registry.StateStarting
+			w.add("web/c", crit, 4).Instance.State = registry.StateStarting
 			w.add("web/d", starting, 1)
 		}, ids: degraded, has: []string{since(7), "2 stuck starting, of 4", "not finished starting: output of c"}},
 		"all warn":       {stage: func(w *world) { w.add("web/a", warn, 1) }, ids: degraded, has: []string{"warns: output of a"}},
@@ -85,13 +88,24 @@ func TestServiceIsDegradedBySomeFailures(t *testing.T) {
 
 func TestRoutineChangesAreNoProblem(t *testing.T) {
 	run(t, map[string]scenario{
-		"healthy":                {stage: func(w *world) { w.add("web/a", pass, 9) }},
-		"all replaced at once":   {stage: func(w *world) { w.add("web/a", draining, 1); w.add("web/b", starting, 2) }},
-		"slow beside a healthy":  {stage: func(w *world) { w.add("web/a", pass, 9); w.add("web/b", starting, 2); w.add("web/c", draining, 9) }},
-		"drained and failing":    {stage: func(w *world) { w.add("web/a", pass, 9); w.drain(w.add("web/b", crit, 1), 2) }},
-		"starting and failing":   {stage: func(w *world) { w.add("web/a", crit, 1).Instance.State = discovery.StateStarting }},
-		"weight set":             {stage: func(w *world) { w.add("web/a", pass, 9).Override = &discovery.Override{Weight: 5} }},
-		"only a policy":          {stage: func(w *world) { w.policy = &discovery.Service{NS: "default", Name: "web"} }},
+		"healthy":              {stage: func(w *world) { w.add("web/a", pass, 9) }},
+		"all replaced at once": {stage: func(w *world) { w.add("web/a", draining, 1); w.add("web/b", starting, 2) }},
+		"slow beside a healthy": {stage: func(w *world) {
+			w.add("web/a", pass, 9)
+			w.add("web/b", starting, 2)
+			w.add("web/c", draining, 9)
+		}},
+		"drained and failing": {stage: func(w *world) {
+			w.add("web/a", pass, 9)
+			w.drain(w.add("web/b", crit, 1), 2)
+		}},
+		"starting and failing": {stage: func(w *world) {
+			w.add("web/a", crit, 1).Instance.State = registry.StateStarting
+		}},
+		"weight set": {stage: func(w *world) {
+			w.add("web/a", pass, 9).Override = &registry.Override{Weight: 5}
+		}},
+		"only a policy":          {stage: func(w *world) { w.policy = &registry.Service{NS: "default", Name: "web"} }},
 		"vanished and back":      {stage: func(w *world) { w.vanish("default/web", "h1", 5); w.add("web/a", pass, 0) }},
 		"drained while starting": {stage: func(w *world) { w.add("web/a", pass, 9); w.drain(w.add("web/b", starting, 9), 9) }},
 		"back as a worker":       {stage: func(w *world) { w.vanish("default/web", "h1", 5); w.add("web/a", pass, 0).Instance.Worker = true }},

@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // addSilent adds the problem of a service whose only fault is that some or all instances are
@@ -53,7 +53,7 @@ func (e *evaluation) addSilenceCause(p *Problem, c *census) {
 }
 
 func suspectMark(lease int64) string {
-	return fmt.Sprintf("%s%016x", discovery.SuspectMark, uint64(lease))
+	return fmt.Sprintf("%s%016x", registry.SuspectMark, uint64(lease))
 }
 
 // silentSince returns when an instance's lease was marked as suspect, if the caller may know.

@@ -3,8 +3,8 @@ package problem
 import (
 	"testing"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func (w *world) addExpired(name string) {
@@ -41,21 +41,21 @@ func TestSilentIsNotHealthy(t *testing.T) {
 
 func TestDrainExcusesOnlyItsOwnInstances(t *testing.T) {
 	loseDrained := func(w *world) {
-		drain := discovery.Override{Admin: discovery.AdminDrain}
-		w.overrides[discovery.Ref{NS: "default", Svc: "web", ID: "last"}.OverrideKey()] = drain.Encode()
+		drain := registry.Override{Admin: registry.AdminDrain}
+		w.overrides[registry.Ref{NS: "default", Svc: "web", ID: "last"}.OverrideKey()] = drain.Encode()
 		w.host("h7", hostrecord.Host{Lease: 7, Services: []string{"web"}, Lost: ago(1)})
 		w.vanish("default/web", "h7", 1)
-		w.removed = []discovery.Instance{{ID: "last", Node: "h7"}}
+		w.removed = []registry.Instance{{ID: "last", Node: "h7"}}
 	}
 	run(t, map[string]scenario{
 		"drained and stopped": {stage: loseDrained, ids: "host_lost/h7 service_vanished/web"},
 		"the other was on the same host": {ids: "!host_lost/h7", stage: func(w *world) {
 			loseDrained(w)
-			w.removed = append(w.removed, discovery.Instance{ID: "b", Node: "h7"})
+			w.removed = append(w.removed, registry.Instance{ID: "b", Node: "h7"})
 		}},
 		"the other has expired": {ids: "!service_down/web", stage: func(w *world) {
 			w.drain(w.add("web/a", pass, 9), 1)
-			w.removed = []discovery.Instance{{ID: "b"}}
+			w.removed = []registry.Instance{{ID: "b"}}
 		}},
 		"all drained": {stage: func(w *world) { w.drain(w.add("web/a", pass, 9), 1) }, ids: "service_down/web"},
 		"the other is silent": {ids: "!service_down/web", stage: func(w *world) {
@@ -65,7 +65,7 @@ func TestDrainExcusesOnlyItsOwnInstances(t *testing.T) {
 		"the other is lost": {ids: "!service_down/web host_lost/h7", stage: func(w *world) {
 			w.drain(w.add("web/a", pass, 9), 1)
 			w.host("h7", hostrecord.Host{Lease: 7, Services: []string{"web"}, Lost: ago(1)})
-			w.removed = []discovery.Instance{{ID: "b", Node: "h7"}}
+			w.removed = []registry.Instance{{ID: "b", Node: "h7"}}
 		}},
 		"the other was lost long before": {ids: "!service_down/web host_lost/h7", stage: func(w *world) {
 			w.drain(w.add("web/a", pass, 9), 1)

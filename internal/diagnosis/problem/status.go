@@ -3,9 +3,9 @@ package problem
 import (
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/verdict"
 )
 
@@ -32,7 +32,7 @@ func FindWithServices(s *State) (found []Finding, services []ServiceStatus) {
 		}
 		status := ServiceStatus{ServiceName: n, Count: takeCensus(v, sees).count}
 		status.Down = e.down[hostrecord.ServiceName(n.NS, n.Name)]
-		if team := v.Policy.Meta["team"]; team != "" && e.mayReadKey(discovery.ServiceKey(n.NS, n.Name)) {
+		if team := v.Policy.Meta["team"]; team != "" && e.mayReadKey(registry.ServiceKey(n.NS, n.Name)) {
 			status.Team = quote(team)
 		}
 		services = append(services, status)

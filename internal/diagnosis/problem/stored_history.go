@@ -2,10 +2,10 @@ package problem
 
 import (
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // StoredHistory is the [History] of a store.
@@ -53,13 +53,13 @@ func (h StoredHistory) Deleted(p string) Start {
 }
 
 // Starting implements [History].
-func (h StoredHistory) Starting(ref discovery.Ref) Start {
+func (h StoredHistory) Starting(ref registry.Ref) Start {
 	const maxRead = 100
 	var first int64
 	read := 0
 	for rec := range h.At.Versions([]byte(ref.InstanceKey())) {
 		// A tombstone cannot be decoded.
-		if in, err := discovery.DecodeInstance(ref, rec.Value()); err != nil || in.State != discovery.StateStarting {
+		if in, err := registry.DecodeInstance(ref, rec.Value()); err != nil || in.State != registry.StateStarting {
 			break
 		}
 		if first, read = rec.ModRevision(), read+1; read == maxRead {
@@ -76,14 +76,14 @@ func (h StoredHistory) Removed(n catalog.ServiceName) (removed []Removal) {
 		settled = tombstone.ModRevision()
 	}
 
-	instances := interval.Prefix([]byte(discovery.Ref{NS: n.NS, Svc: n.Name}.InstanceKey()))
+	instances := interval.Prefix([]byte(registry.Ref{NS: n.NS, Svc: n.Name}.InstanceKey()))
 	for tombstone := range h.At.Deleted(instances) {
-		_, ref, err := discovery.ParseKey(string(tombstone.Key()))
+		_, ref, err := registry.ParseKey(string(tombstone.Key()))
 		if err != nil || tombstone.ModRevision() < settled {
 			continue
 		}
 		for version := range h.At.Versions(tombstone.Key()) {
-			if in, err := discovery.DecodeInstance(ref, version.Value()); err == nil {
+			if in, err := registry.DecodeInstance(ref, version.Value()); err == nil {
 				removed = append(removed, Removal{in.ID, in.Node, tombstone.ModRevision()})
 				break
 			}
@@ -97,7 +97,7 @@ func (h StoredHistory) Withdrawal(key string) Withdrawal {
 	current := h.At.Get([]byte(key))
 	w := Withdrawal{Key: key, Created: current.CreateRevision(), Written: current.ModRevision()}
 	for rec := range h.At.Versions([]byte(key)) {
-		if o, err := discovery.DecodeOverride(discovery.Ref{}, rec.Value()); err != nil || o.Admin == "" {
+		if o, err := registry.DecodeOverride(registry.Ref{}, rec.Value()); err != nil || o.Admin == "" {
 			break
 		}
 		w.Began = rec.ModRevision()

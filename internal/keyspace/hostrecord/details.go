@@ -7,7 +7,7 @@ import (
 	"sync"
 	"weak"
 
-	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 )
 
 // NodeCheckPrefix begins the keys under which an instance's health lists the checks of its node. The
@@ -56,7 +56,7 @@ type Check struct {
 	Output string `json:"output,omitempty"`
 }
 
-// CheckType returns the value of Check.Type for the name of a discovery.CheckKind.
+// CheckType returns the value of Check.Type for the name of a registry.CheckKind.
 func CheckType(kind string) string {
 	if kind == "exec" {
 		return "script"

@@ -11,9 +11,9 @@ type RecordKind uint8
 
 // The kinds of records. Each comment names the fields that are set, besides Kind and DC.
 const (
-	// Policy is a service's policy: NS, Svc, Value (for discovery.DecodeService) and PolicyRev.
+	// Policy is a service's policy: NS, Svc, Value (for registry.DecodeService) and PolicyRev.
 	Policy RecordKind = iota + 1
-	// Instance is an instance or a worker: NS, Svc, ID, Value (for discovery.DecodeInstance),
+	// Instance is an instance or a worker: NS, Svc, ID, Value (for registry.DecodeInstance),
 	// Health, Override, Lease, Suspect, Early, Registered, Suspected, Serving, Addr, Details and
 	// Rev. The endpoints of an instance in another data centre already have its "wan" address.
 	Instance

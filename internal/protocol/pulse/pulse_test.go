@@ -10,9 +10,9 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/pulse"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar"
@@ -86,7 +86,7 @@ func TestARegistrarRepairsItsKeysAndOtherwiseOnlyRenews(t *testing.T) {
 		if sent := c.during(90 * time.Second); (len(sent) == 1) == c.old || sent["LeaseKeepAlive"] > 10 {
 			t.Errorf("an idle registrar sent %v", sent)
 		}
-		admin, key := m.Client(t), discovery.Ref{NS: "default", Svc: "web", ID: "one"}.InstanceKey()
+		admin, key := m.Client(t), registry.Ref{NS: "default", Svc: "web", ID: "one"}.InstanceKey()
 		stored := func() []sdk.KV { return must.Have(admin.Get(t.Context(), key))(t).KVs }
 		want := stored()[0]
 		must.Have(admin.Put(t.Context(), key, []byte("overwritten"), sdk.WithLease(want.Lease)))(t)
@@ -118,8 +118,8 @@ func TestARestartedAgentRewritesOneUnchangedInstance(t *testing.T) {
 			}))(t)
 			defer r.Abandon()
 			time.Sleep(15 * time.Second)
-			for _, kv := range must.Have(c.Get(t.Context(), discovery.Prefix, sdk.WithPrefix()))(t).KVs {
-				_, ref, _ := discovery.ParseKey(kv.Key)
+			for _, kv := range must.Have(c.Get(t.Context(), registry.Prefix, sdk.WithPrefix()))(t).KVs {
+				_, ref, _ := registry.ParseKey(kv.Key)
 				if kv.ModRevision > before {
 					written += ref.Svc
 				}

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/pulse"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar"
@@ -38,7 +38,7 @@ func setPort(t *testing.T, r *registrar.Registrar, port uint32) {
 
 func leaseOfHost(t *testing.T, m *membertest.Member) int64 {
 	t.Helper()
-	r, ok := m.View().KV.Get([]byte(discovery.Ref{NS: "default", Svc: "web", ID: "one"}.InstanceKey()))
+	r, ok := m.View().KV.Get([]byte(registry.Ref{NS: "default", Svc: "web", ID: "one"}.InstanceKey()))
 	if !ok {
 		t.Fatal("the instance is not registered")
 	}

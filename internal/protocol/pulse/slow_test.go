@@ -13,11 +13,11 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/pulse"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar"
@@ -125,9 +125,9 @@ func TestHealthGetsThroughWhileAnswersAreSlow(t *testing.T) {
 		}
 
 		// The reports meet the renewals at different moments.
-		check := probe.Key{Instance: discovery.Ref{NS: "default", Svc: "web", ID: "one"}, Check: "ttl"}
+		check := probe.Key{Instance: registry.Ref{NS: "default", Svc: "web", ID: "one"}, Check: "ttl"}
 		for n := range 10 {
-			status := []discovery.Status{discovery.StatusCritical, discovery.StatusPassing}[n%2]
+			status := []registry.Status{registry.StatusCritical, registry.StatusPassing}[n%2]
 			if err := r.Report(check, status, ""); err != nil {
 				t.Fatal(err)
 			}
@@ -302,13 +302,13 @@ func TestHealthGetsThroughASlowMemberOnAShortLease(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		setPort(t, r, 80)
 
-		check := probe.Key{Instance: discovery.Ref{NS: "default", Svc: "web", ID: "one"}, Check: "ttl"}
-		if err := r.Report(check, discovery.StatusCritical, ""); err != nil {
+		check := probe.Key{Instance: registry.Ref{NS: "default", Svc: "web", ID: "one"}, Check: "ttl"}
+		if err := r.Report(check, registry.StatusCritical, ""); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(20 * time.Second)
 		stored, ok := m.View().KV.Get([]byte(check.Instance.HealthKey()))
-		if ok && !strings.Contains(string(stored.Value()), discovery.StatusCritical.String()) {
+		if ok && !strings.Contains(string(stored.Value()), registry.StatusCritical.String()) {
 			t.Errorf("the health is %s", stored.Value())
 		}
 	})

@@ -14,10 +14,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // The IDs of the checks that a node has without registering them.
@@ -30,7 +30,7 @@ const (
 const DefaultCheck = "service"
 
 // Label returns the name under which a node is stored.
-func Label(name string) string { return discovery.Label(name) }
+func Label(name string) string { return registry.Label(name) }
 
 var hostLikeName = regexp.MustCompile(`^[A-Za-z0-9]([\w.-]{0,251}[A-Za-z0-9])?$`)
 
@@ -83,7 +83,7 @@ func Exists(s *catalog.Snapshot, node string) bool {
 }
 
 // IsExternal reports whether an instance was registered through Consul's catalog API.
-func IsExternal(in *discovery.Instance) bool { return in.Owner == hostrecord.ExternalOwner }
+func IsExternal(in *registry.Instance) bool { return in.Owner == hostrecord.ExternalOwner }
 
 // StoredID converts Consul's ID of a service's check to the ID that Muster stores.
 func StoredID(serviceID, checkID string) string {
@@ -95,18 +95,18 @@ func StoredID(serviceID, checkID string) string {
 		sum := sha256.Sum256([]byte(id))
 		id = fmt.Sprintf("%s %x", shown, sum[:4])
 	}
-	return discovery.Label(id)
+	return registry.Label(id)
 }
 
 // Status returns the status of a node's check. An unknown status counts as critical.
-func Status(c hostrecord.Check) discovery.Status {
+func Status(c hostrecord.Check) registry.Status {
 	switch c.Status {
 	case "passing":
-		return discovery.StatusPassing
+		return registry.StatusPassing
 	case "warning":
-		return discovery.StatusWarning
+		return registry.StatusWarning
 	}
-	return discovery.StatusCritical
+	return registry.StatusCritical
 }
 
 // CheckStatus returns the status of a check of a node or of one of its services, and reports
@@ -115,26 +115,28 @@ func Status(c hostrecord.Check) discovery.Status {
 //
 // Maintenance changes no status. The check Serf turns critical only once the leader has marked the
 // host as lost. External nodes do not have it.
-func CheckStatus(s *catalog.Snapshot, node, id string) (status discovery.Status, exists bool) {
-	return checkStatus(s, node, id, discovery.StatusCritical)
+func CheckStatus(s *catalog.Snapshot, node, id string) (status registry.Status, exists bool) {
+	return checkStatus(s, node, id, registry.StatusCritical)
 }
 
 // ConfirmedStatus is like CheckStatus, but counts a provisional failure as a warning, because it
 // must not end sessions.
-func ConfirmedStatus(s *catalog.Snapshot, node, id string) (status discovery.Status, exists bool) {
-	return checkStatus(s, node, id, discovery.StatusWarning)
+func ConfirmedStatus(s *catalog.Snapshot, node, id string) (status registry.Status, exists bool) {
+	return checkStatus(s, node, id, registry.StatusWarning)
 }
 
-func checkStatus(s *catalog.Snapshot, node, id string, provisional discovery.Status) (status discovery.Status, exists bool) {
+func checkStatus(
+	s *catalog.Snapshot, node, id string, provisional registry.Status,
+) (status registry.Status, exists bool) {
 	host, known := s.Host(Label(node))
 	details, instances := Details(host), Instances(s, node)
 	if id == Serf {
 		if host.Lost {
-			return discovery.StatusCritical, true
+			return registry.StatusCritical, true
 		}
 		hasAgent := func(i *catalog.InstanceView) bool { return !IsExternal(&i.Instance) }
 		if !details.External && (known || slices.ContainsFunc(instances, hasAgent)) {
-			return discovery.StatusPassing, true
+			return registry.StatusPassing, true
 		}
 	}
 	for _, c := range details.Checks {
@@ -142,7 +144,7 @@ func checkStatus(s *catalog.Snapshot, node, id string, provisional discovery.Sta
 			return Status(c), true
 		}
 	}
-	var found []discovery.Status
+	var found []registry.Status
 	for _, i := range instances {
 		if i.Health == nil {
 			continue
@@ -152,7 +154,7 @@ func checkStatus(s *catalog.Snapshot, node, id string, provisional discovery.Sta
 		for _, stored := range []string{hostrecord.NodeCheckPrefix + id, StoredID(serviceID, id)} {
 			// The ID "service" is not that of a service's default check.
 			if st, ok := i.Health.Checks[stored]; ok && (stored != DefaultCheck || strings.HasPrefix(id, "service:")) {
-				if st == discovery.StatusCritical && slices.Contains(i.Health.Provisional, stored) {
+				if st == registry.StatusCritical && slices.Contains(i.Health.Provisional, stored) {
 					st = provisional
 				}
 				found = append(found, st)
@@ -160,7 +162,7 @@ func checkStatus(s *catalog.Snapshot, node, id string, provisional discovery.Sta
 		}
 	}
 	if len(found) == 0 {
-		return discovery.StatusCritical, false
+		return registry.StatusCritical, false
 	}
-	return discovery.Worst(found...), true
+	return registry.Worst(found...), true
 }

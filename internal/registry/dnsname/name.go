@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A Kind classifies a name in the zone by its syntax alone.
@@ -185,7 +185,7 @@ func parseSvcName(labels []string) Name {
 	case len(rest) == 0:
 		return parseRFC2782(p)
 	case len(rest) == 1:
-		p.Svc, p.NS, p.Single = rest[0], discovery.DefaultNamespace, p.Kind == Service && len(p.Filters) == 0
+		p.Svc, p.NS, p.Single = rest[0], registry.DefaultNamespace, p.Kind == Service && len(p.Filters) == 0
 	case len(rest) == 2:
 		p.Svc, p.NS = rest[0], rest[1]
 	case len(rest) == 3 && p.Kind == Service && len(p.Filters) == 0:
@@ -207,7 +207,7 @@ func parseRFC2782(p Name) Name {
 	case p.Kind != Port:
 		return Name{}
 	}
-	q := Name{Kind: Service, NS: discovery.DefaultNamespace, Svc: p.Port, RFC2782: true}
+	q := Name{Kind: Service, NS: registry.DefaultNamespace, Svc: p.Port, RFC2782: true}
 	if p.Proto != "tcp" && p.Proto != "udp" {
 		q.Filters = []Filter{{"tag", p.Proto}}
 	}
@@ -233,7 +233,7 @@ func parseZoneWide(p Name) Name {
 // accepts Consul's forms: web, TAG.web and _web._TAG. In the second form, the tag may contain dots.
 func ParseConsul(labels []string) Name {
 	last := len(labels) - 1
-	p := Name{Kind: Service, Consul: true, NS: discovery.DefaultNamespace, Svc: labels[last]}
+	p := Name{Kind: Service, Consul: true, NS: registry.DefaultNamespace, Svc: labels[last]}
 	switch {
 	case last == 0 && labels[0][0] == '_':
 		return Name{Kind: Branch}
@@ -256,5 +256,5 @@ func StoredLabel(name string) string {
 	if strings.Contains(name, "?") {
 		return name
 	}
-	return discovery.Label(name)
+	return registry.Label(name)
 }

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
@@ -40,7 +40,8 @@ func TestHostIsForgottenOnlyIfItIsGone(t *testing.T) {
 		}
 		var instances []*catalog.InstanceView
 		if test.owner != "" {
-			instances = append(instances, &catalog.InstanceView{Lease: live, Instance: discovery.Instance{Owner: test.owner}})
+			instances = append(instances,
+				&catalog.InstanceView{Lease: live, Instance: registry.Instance{Owner: test.owner}})
 		}
 		_, err := Host(ctx, c, "h1", instances...)
 		if kept := must.Get(c.Get(ctx, hostrecord.HostKey("h1"))).Count == 1; !errors.Is(err, test.want) ||

@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
@@ -29,9 +29,12 @@ type access struct {
 
 func accessOf(p Permit) *access {
 	replicas := interval.Prefix([]byte(linkstate.Prefix))
-	a := &access{far: interval.Union(p.Readable(replicas)...).Covers(replicas), ranges: p.Readable(interval.Prefix([]byte(discovery.Prefix)))}
+	a := &access{
+		far:    interval.Union(p.Readable(replicas)...).Covers(replicas),
+		ranges: p.Readable(interval.Prefix([]byte(registry.Prefix))),
+	}
 	a.set = interval.Union(a.ranges...)
-	a.whole = a.reads(discovery.Prefix)
+	a.whole = a.reads(registry.Prefix)
 	return a
 }
 
@@ -58,7 +61,7 @@ func (a *access) check(t follow.Topic) error {
 	case t.Kind == follow.ServiceTopic:
 		missing = a.missingFor(t.NS, t.Name)
 	case t.Kind != follow.BaseTopic && !a.whole:
-		missing = discovery.Prefix
+		missing = registry.Prefix
 	}
 	if missing == "" {
 		return nil
@@ -73,13 +76,16 @@ func (a *access) missingFor(ns, name string) string {
 	if a.whole {
 		return ""
 	}
-	of := discovery.Ref{NS: ns, Svc: name}
-	for _, prefix := range []string{of.InstanceKey(), of.HealthKey(), of.OverrideKey(), discovery.NodeOverrideKey(""), discovery.SuspectMark, hostrecord.AddressPrefix} {
+	of := registry.Ref{NS: ns, Svc: name}
+	for _, prefix := range []string{
+		of.InstanceKey(), of.HealthKey(), of.OverrideKey(),
+		registry.NodeOverrideKey(""), registry.SuspectMark, hostrecord.AddressPrefix,
+	} {
 		if !a.reads(prefix) {
 			return prefix
 		}
 	}
-	if key := discovery.ServiceKey(ns, name); !a.set.Contains([]byte(key)) {
+	if key := registry.ServiceKey(ns, name); !a.set.Contains([]byte(key)) {
 		return key
 	}
 	return ""

@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
@@ -34,8 +34,8 @@ func (r rig) withUsers(names ...string) rig {
 // shopPrefixes returns what following the namespace "shop" needs, except for the hosts' addresses.
 func shopPrefixes() []string {
 	return []string{
-		discovery.NodeOverrideKey(""), discovery.SuspectMark, discovery.Prefix + "inst/shop/",
-		discovery.Prefix + "health/shop/", discovery.Prefix + "ovr/shop/", discovery.Prefix + "svc/shop/",
+		registry.NodeOverrideKey(""), registry.SuspectMark, registry.Prefix + "inst/shop/",
+		registry.Prefix + "health/shop/", registry.Prefix + "ovr/shop/", registry.Prefix + "svc/shop/",
 	}
 }
 
@@ -66,7 +66,7 @@ func TestAliasIsWithheldWhileItsHolderIsHidden(t *testing.T) {
 			{"shop", "a", "b"},
 			{"shop", "b", ""},
 		} {
-			r.put(discovery.ServiceKey(step.ns, step.name), (&discovery.Service{Aliases: []string{"payments"}}).Encode())
+			r.put(registry.ServiceKey(step.ns, step.name), (&registry.Service{Aliases: []string{"payments"}}).Encode())
 			must.Do(r, open.sync())
 			for _, f := range []*replica{open, r.follow(c, baseTopic)} {
 				var got string
@@ -89,13 +89,13 @@ func TestCallerSeesOnlyWhatItMayRead(t *testing.T) {
 		r.register(instance("default", "web", "a"), in)
 		r.put(hostrecord.AddressPrefix+in.Node, hostrecord.Encode(hostrecord.Address{Addr: "192.0.2.9"}))
 		for _, ns := range []string{"default", "shop"} {
-			r.put(discovery.ServiceKey(ns, "web"), (&discovery.Service{Aliases: []string{"www." + ns}}).Encode())
+			r.put(registry.ServiceKey(ns, "web"), (&registry.Service{Aliases: []string{"www." + ns}}).Encode())
 		}
 		r.put(linkstate.NameKey, []byte("us"))
 		r.put(linkstate.CursorKey("eu"), linkstate.Cursor{Heard: time.Now()}.Encode())
 		r.put(linkstate.Key("eu", in.Ref().InstanceKey()), in.Encode())
 		r = r.withUsers("local", "shop", "nobody")
-		r.grant("local", discovery.Prefix)
+		r.grant("local", registry.Prefix)
 		r.grant("shop", append(shopPrefixes(), hostrecord.AddressPrefix)...)
 
 		node, farNames := follow.Topic{Kind: follow.NodeTopic, Name: in.Node}, follow.Topic{Kind: follow.NamesTopic, DC: "eu"}
@@ -139,7 +139,7 @@ func TestCallerSeesOnlyWhatItMayRead(t *testing.T) {
 
 		// Changes are filtered in the same way.
 		r.register(instance("secret", "web", "a"))
-		r.put(linkstate.Key("eu", discovery.ServiceKey("shop", "web")), []byte("{}"))
+		r.put(linkstate.Key("eu", registry.ServiceKey("shop", "web")), []byte("{}"))
 		users[0].records, users[1].records = []int{6, 4, 2, 4, 1}, []int{5, 2, 2, 4, denied}
 		check()
 
@@ -159,7 +159,7 @@ func TestCallerSeesOnlyWhatItMayRead(t *testing.T) {
 func TestOpenStreamOutlivesItsTokenAndUnrelatedRoleChanges(t *testing.T) {
 	withMember(t, func(r rig) {
 		r = r.withUsers("alice", "bob")
-		r.grant("alice", discovery.Prefix)
+		r.grant("alice", registry.Prefix)
 		f := r.follow(r.member.Login(r.T, "alice"), web)
 		for began := time.Now(); time.Since(began) < 6*time.Minute; { // tokens last 5 minutes
 			must.Do(r, f.next())
@@ -192,14 +192,16 @@ func TestStreamEndsBeforeItRevealsAChangeAfterARevocation(t *testing.T) {
 		ctx, auth := r.Context(), pb.NewAuthClient(r.client.Conn())
 		for name, revoke := range map[string]func() (any, error){
 			"revoked": func() (any, error) {
-				return auth.RoleRevokePermission(ctx, &pb.AuthRoleRevokePermissionRequest{Role: "revoked", Key: []byte(discovery.Prefix), RangeEnd: []byte(sdk.PrefixEnd(discovery.Prefix))})
+				return auth.RoleRevokePermission(ctx, &pb.AuthRoleRevokePermissionRequest{
+					Role: "revoked", Key: []byte(registry.Prefix), RangeEnd: []byte(sdk.PrefixEnd(registry.Prefix)),
+				})
 			},
 			"deleted": func() (any, error) { return auth.UserDelete(ctx, &pb.AuthUserDeleteRequest{Name: "deleted"}) },
 			"password": func() (any, error) {
 				return auth.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: "password", Password: "another"})
 			},
 		} {
-			r.grant(name, discovery.Prefix, discovery.SuspectMark)
+			r.grant(name, registry.Prefix, registry.SuspectMark)
 			f := r.follow(r.member.Login(r.T, name), web)
 			before := f.topics[web].digest
 			_, err := revoke()

@@ -16,9 +16,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/hub"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
@@ -28,7 +28,7 @@ var crowdFlag = flag.Int("followers", 1000, "the number of followers of the popu
 
 // A memorySource is a registry with one service, whose changes come from a channel.
 type memorySource struct {
-	instances []discovery.Instance
+	instances []registry.Instance
 	rev       atomic.Int64
 	changes   chan sdk.WatchBatch
 }

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A delta is the difference of one topic between two views.
@@ -156,9 +156,11 @@ func policyRev(v *catalog.ServiceView) int64 {
 }
 
 // sameSummary reports whether two instances contribute the same to the summary of their service.
-func sameSummary(a, b *discovery.Instance) bool {
+func sameSummary(a, b *registry.Instance) bool {
 	return a.Worker == b.Worker && a.OriginalName == b.OriginalName && slices.Equal(a.Tags, b.Tags) &&
-		slices.EqualFunc(a.Endpoints, b.Endpoints, func(a, b discovery.Endpoint) bool { return a.Name == b.Name && a.Proto == b.Proto })
+		slices.EqualFunc(a.Endpoints, b.Endpoints, func(a, b registry.Endpoint) bool {
+			return a.Name == b.Name && a.Proto == b.Proto
+		})
 }
 
 // compare is like compareRecords, for a record that one function finds in either site.

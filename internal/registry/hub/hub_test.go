@@ -13,11 +13,11 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/protocol/pulse"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/followtest"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
@@ -45,7 +45,7 @@ func (r rig) put(key string, value []byte) {
 	must.Do(r, err)
 }
 
-func (r rig) register(instances ...discovery.Instance) {
+func (r rig) register(instances ...registry.Instance) {
 	r.Helper()
 	for batch := range slices.Chunk(instances, 100) {
 		var txn sdk.Txn
@@ -88,7 +88,7 @@ func (r rig) failure(f *replica) error {
 var web = service("default", "web")
 
 // fleet returns n instances of web, each of which takes about size bytes.
-func fleet(n, size int) (all []discovery.Instance) {
+func fleet(n, size int) (all []registry.Instance) {
 	for i := range n {
 		in := instance("default", "web", fmt.Sprint("i", i))
 		in.Version = strings.Repeat("v", size)
@@ -209,7 +209,7 @@ func TestDrainWaitsUntilFollowersHaveAppliedIt(t *testing.T) {
 		node := follow.Topic{Kind: follow.NodeTopic, Name: in.Node}
 		f, gone := r.follow(r.client, web), r.follow(r.client, node)
 		r.follow(r.client, baseTopic, service("default", "db"))
-		r.put(in.Ref().OverrideKey(), (&discovery.Override{Admin: discovery.AdminDrain}).Encode())
+		r.put(in.Ref().OverrideKey(), (&registry.Override{Admin: registry.AdminDrain}).Encode())
 		debts := r.member.Hub().Owed(catalog.ServiceName{NS: "default", Name: "web"})
 		unpaid := func() (n int) {
 			synctest.Wait()

@@ -16,10 +16,10 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/followtest"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
@@ -113,7 +113,7 @@ func (w *world) play(h *modeltest.History) error {
 // write changes one key, in the local registry or in the replica.
 func (w *world) write(h *modeltest.History, kind byte, s modeltest.Step) {
 	n, node := pick(modelServices, s[1]), pick(modelNodes[:2], s[2])
-	ref := discovery.Ref{NS: n.NS, Svc: n.Name, ID: pick([]string{"a", "b", "c"}, s[1]/4)}
+	ref := registry.Ref{NS: n.NS, Svc: n.Name, ID: pick([]string{"a", "b", "c"}, s[1]/4)}
 	var (
 		key   string
 		value []byte
@@ -121,9 +121,15 @@ func (w *world) write(h *modeltest.History, kind byte, s modeltest.Step) {
 	)
 	switch {
 	case kind < 9:
-		in := discovery.Instance{NS: ref.NS, Svc: ref.Svc, ID: ref.ID, Node: pick(modelNodes, s[2]), Worker: s[2]%7 == 0, Tags: []string{pick([]string{"x", "y"}, s[2]/8)}}
+		in := registry.Instance{
+			NS: ref.NS, Svc: ref.Svc, ID: ref.ID, Node: pick(modelNodes, s[2]),
+			Worker: s[2]%7 == 0, Tags: []string{pick([]string{"x", "y"}, s[2]/8)},
+		}
 		if !in.Worker {
-			in.Endpoints = []discovery.Endpoint{{Addr: pick(modelAddrs, s[2]/4), Port: 80}, {Name: pick([]string{"", "rpc"}, s[2]/16), Addr: pick(modelAddrs, s[2]/32), Port: 81}}
+			in.Endpoints = []registry.Endpoint{
+				{Addr: pick(modelAddrs, s[2]/4), Port: 80},
+				{Name: pick([]string{"", "rpc"}, s[2]/16), Addr: pick(modelAddrs, s[2]/32), Port: 81},
+			}
 		}
 		switch kind {
 		case 0:
@@ -137,19 +143,24 @@ func (w *world) write(h *modeltest.History, kind byte, s modeltest.Step) {
 		}
 		key, value = ref.InstanceKey(), in.Encode()
 	case kind < 12:
-		key, value = ref.HealthKey(), (&discovery.Health{Status: pick([]discovery.Status{discovery.StatusPassing, discovery.StatusCritical}, s[2])}).Encode()
+		key, value = ref.HealthKey(), (&registry.Health{
+			Status: pick([]registry.Status{registry.StatusPassing, registry.StatusCritical}, s[2]),
+		}).Encode()
 	case kind == 12:
-		key, value = ref.OverrideKey(), (&discovery.Override{Admin: discovery.AdminDrain}).Encode()
+		key, value = ref.OverrideKey(), (&registry.Override{Admin: registry.AdminDrain}).Encode()
 	case kind == 13:
-		key, value = discovery.NodeOverrideKey(node), (&discovery.Override{Admin: discovery.AdminMaintenance}).Encode()
+		key, value = registry.NodeOverrideKey(node), (&registry.Override{Admin: registry.AdminMaintenance}).Encode()
 	case kind == 14:
-		key, value = fmt.Sprintf("%s%x", discovery.SuspectMark, modelLease), []byte("1")
+		key, value = fmt.Sprintf("%s%x", registry.SuspectMark, modelLease), []byte("1")
 	case kind < 18:
 		key = hostrecord.AddressPrefix + node
 		value = hostrecord.Encode(hostrecord.Address{Addr: pick(modelAddrs, s[2]/2), Lost: s[2]&64 != 0})
 	case kind < 21:
-		p := discovery.Service{NS: n.NS, Name: n.Name, ProtectThreshold: float64(s[2] % 2), Aliases: []string{"one", "two", "one"}[s[2]/2%3:]}
-		key, value = discovery.ServiceKey(n.NS, n.Name), p.Encode()
+		p := registry.Service{
+			NS: n.NS, Name: n.Name, ProtectThreshold: float64(s[2] % 2),
+			Aliases: []string{"one", "two", "one"}[s[2]/2%3:],
+		}
+		key, value = registry.ServiceKey(n.NS, n.Name), p.Encode()
 	default:
 		key, value = linkstate.CursorKey("eu"), linkstate.Cursor{Heard: time.Now()}.Encode()
 	}
@@ -259,7 +270,8 @@ func expect(snap *catalog.Snapshot, t follow.Topic) map[follow.Key]string {
 				if i.Override != nil {
 					r.Override = i.Override.Encode()
 				}
-				listens := slices.ContainsFunc(i.Instance.Endpoints, func(e discovery.Endpoint) bool { return at(e.Addr) })
+				listens := slices.ContainsFunc(i.Instance.Endpoints,
+					func(e registry.Endpoint) bool { return at(e.Addr) })
 				add(named || listens || t.Kind == follow.NodeTopic && t.Name == i.Instance.Node, follow.Instance, v.NS, v.Name, i.Instance.ID, r)
 			}
 		}

@@ -14,13 +14,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/hub"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
@@ -108,7 +108,7 @@ func (s laggingSource) List(ctx context.Context, _ func(sdk.KV)) (int64, error) 
 }
 
 func (s laggingSource) Revision(ctx context.Context) (int64, error) {
-	r, err := s.client.Get(ctx, discovery.Prefix)
+	r, err := s.client.Get(ctx, registry.Prefix)
 	if err != nil {
 		return 0, err
 	}
@@ -117,7 +117,7 @@ func (s laggingSource) Revision(ctx context.Context) (int64, error) {
 
 func (s laggingSource) Watch(ctx context.Context, rev int64) iter.Seq2[sdk.WatchBatch, error] {
 	return func(yield func(sdk.WatchBatch, error) bool) {
-		for b, err := range s.client.Watch(ctx, discovery.Prefix, sdk.WithPrefix(), sdk.WithRev(rev)) {
+		for b, err := range s.client.Watch(ctx, registry.Prefix, sdk.WithPrefix(), sdk.WithRev(rev)) {
 			retry.Sleep(ctx, time.Duration(s.lag.Load()))
 			if !yield(b, err) {
 				return

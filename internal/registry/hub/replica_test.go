@@ -10,8 +10,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/hub"
 	"github.com/musterhq/muster/internal/testutil/must"
 )
@@ -142,8 +142,10 @@ func service(ns, name string) follow.Topic {
 	return follow.Topic{Kind: follow.ServiceTopic, NS: ns, Name: name}
 }
 
-func instance(ns, svc, id string) discovery.Instance {
-	return discovery.Instance{NS: ns, Svc: svc, ID: id, Node: "h1", Endpoints: []discovery.Endpoint{{Addr: "192.0.2.1", Port: 80}}}
+func instance(ns, svc, id string) registry.Instance {
+	return registry.Instance{
+		NS: ns, Svc: svc, ID: id, Node: "h1", Endpoints: []registry.Endpoint{{Addr: "192.0.2.1", Port: 80}},
+	}
 }
 
 // metric returns the sum of the samples of one of the hub's metrics.

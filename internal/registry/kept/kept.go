@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // version is the format version of the values that Encode returns.
@@ -21,8 +21,8 @@ const version = 1
 
 // A Record is an instance as it was when its agent's lease expired.
 type Record struct {
-	Instance discovery.Instance `json:"instance"`
-	Health   *discovery.Health  `json:"health,omitempty"`
+	Instance registry.Instance `json:"instance"`
+	Health   *registry.Health  `json:"health,omitempty"`
 	// Weight is the weight that an operator had set, or 0.
 	Weight uint32 `json:"weight,omitempty"`
 	// Lease and Rev are the lease and the last revision of the instance's key.
@@ -48,21 +48,21 @@ func (r *Record) HasLeftLookups() bool { return r.Displaced || len(r.Replacement
 
 // Bare returns an instance without its tags and zone. A lookup that matches the result does not get a
 // displaced instance.
-func Bare(in discovery.Instance) *discovery.Instance {
+func Bare(in registry.Instance) *registry.Instance {
 	in.Tags, in.Locality.Zone = nil, ""
 	return &in
 }
 
 // Key returns the key of an instance's record.
-func Key(ref discovery.Ref) string { return keyspace.Kept + ref.String() }
+func Key(ref registry.Ref) string { return keyspace.Kept + ref.String() }
 
 // ParseKey is the inverse of Key. It reports false for any other key.
-func ParseKey(key string) (discovery.Ref, bool) {
+func ParseKey(key string) (registry.Ref, bool) {
 	path, ok := strings.CutPrefix(key, keyspace.Kept)
 	if !ok {
-		return discovery.Ref{}, false
+		return registry.Ref{}, false
 	}
-	_, ref, err := discovery.ParseKey(keyspace.Instances + path)
+	_, ref, err := registry.ParseKey(keyspace.Instances + path)
 	return ref, err == nil
 }
 
@@ -76,7 +76,7 @@ func (r *Record) Encode() []byte {
 }
 
 // Decode parses the record of the instance ref.
-func Decode(ref discovery.Ref, value []byte) (*Record, error) {
+func Decode(ref registry.Ref, value []byte) (*Record, error) {
 	var stored struct {
 		Record
 		Version  int             `json:"v"`
@@ -92,11 +92,11 @@ func Decode(ref discovery.Ref, value []byte) (*Record, error) {
 	}
 
 	r := stored.Record
-	if r.Instance, err = discovery.DecodeInstance(ref, stored.Instance); err != nil {
+	if r.Instance, err = registry.DecodeInstance(ref, stored.Instance); err != nil {
 		return nil, err
 	}
 	if stored.Health != nil {
-		health, err := discovery.DecodeHealth(ref, stored.Health)
+		health, err := registry.DecodeHealth(ref, stored.Health)
 		if err != nil {
 			return nil, err
 		}

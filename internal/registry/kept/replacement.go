@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A Replacement describes an instance that has taken over some lookups of a kept one. It is stored,
@@ -23,7 +23,7 @@ type Replacement struct {
 }
 
 // NewReplacement describes in as a replacement of old.
-func NewReplacement(old, in *discovery.Instance) Replacement {
+func NewReplacement(old, in *registry.Instance) Replacement {
 	return Replacement{
 		ID: in.ID, Node: in.Node, Version: in.Version, Region: in.Locality.Region, Zone: in.Locality.Zone,
 		Tags:        slices.Clone(in.Tags),
@@ -34,10 +34,10 @@ func NewReplacement(old, in *discovery.Instance) Replacement {
 
 // InPlaceOf returns the kept instance old with the identity and the labels of r. A lookup that
 // matches the result does not get old.
-func (r *Replacement) InPlaceOf(old discovery.Instance) *discovery.Instance {
+func (r *Replacement) InPlaceOf(old registry.Instance) *registry.Instance {
 	old.ID, old.OriginalID, old.Node, old.Version, old.Tags = r.ID, "", r.Node, r.Version, r.Tags
 	old.Meta = withoutKeys(old.Meta, r.LacksMeta)
-	old.Locality = discovery.Locality{
+	old.Locality = registry.Locality{
 		Region: r.Region, Zone: r.Zone, Labels: withoutKeys(old.Locality.Labels, r.LacksLabels),
 	}
 	return &old

@@ -4,15 +4,15 @@ import (
 	"maps"
 	"testing"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A pair that remained without being shared would hide the kept instance from a lookup that its
 // replacement does not answer.
 func TestAReplacementStandsInOnlyForSharedMetadataAndLabels(t *testing.T) {
 	type pairs = map[string]string
-	instance := func(p pairs) discovery.Instance {
-		return discovery.Instance{Meta: maps.Clone(p), Locality: discovery.Locality{Labels: maps.Clone(p)}}
+	instance := func(p pairs) registry.Instance {
+		return registry.Instance{Meta: maps.Clone(p), Locality: registry.Locality{Labels: maps.Clone(p)}}
 	}
 	for _, tt := range []struct {
 		name             string

@@ -4,19 +4,19 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/removal"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
 func TestSweepTellsAnAccidentFromADeregistration(t *testing.T) {
 	type step func(f *fixture, lease int64)
-	ref := discovery.Ref{NS: "default", Svc: "web", ID: "h1"}
-	maintained := func(in *discovery.Instance) { in.Epoch = 1 }
+	ref := registry.Ref{NS: "default", Svc: "web", ID: "h1"}
+	maintained := func(in *registry.Instance) { in.Epoch = 1 }
 	deregister := func(c removal.Cause) step {
 		return func(f *fixture, l int64) {
-			f.ok(discovery.NewRegistry(discovery.RegistryConfig{Store: f.client}).Deregister(removal.WithCause(f.Context(), c), l, ref))
+			f.ok(registry.New(registry.Config{Store: f.client}).Deregister(removal.WithCause(f.Context(), c), l, ref))
 		}
 	}
 	deletePrefix := func(prefix string) step {
@@ -30,7 +30,7 @@ func TestSweepTellsAnAccidentFromADeregistration(t *testing.T) {
 		byHand    step = func(f *fixture, _ int64) { f.register("web", "h1", 0) }
 		drain     step = func(f *fixture, l int64) { f.register("web", "h1", l, maintained, draining) }
 		restart   step = func(f *fixture, l int64) { f.register("web", "h1", l, maintained) }
-		operator  step = func(f *fixture, _ int64) { f.done(discovery.Remove(f.Context(), f.client, ref, "ann", "")) }
+		operator  step = func(f *fixture, _ int64) { f.done(registry.Remove(f.Context(), f.client, ref, "ann", "")) }
 	)
 	for name, c := range map[string]struct {
 		steps []step
@@ -44,10 +44,12 @@ func TestSweepTellsAnAccidentFromADeregistration(t *testing.T) {
 		"crashed while draining":      {[]step{drain, deregister(removal.Crashed)}, ""},
 		"key deleted":                 {[]step{deleteKey}, hostrecord.CauseDeleted},
 		"key deleted in a txn":        {[]step{inTxn(sdk.OpDelete(ref.InstanceKey()))}, hostrecord.CauseDeleted},
-		"prefix deleted in a txn":     {[]step{inTxn(sdk.OpDelete(discovery.Prefix, sdk.WithPrefix()))}, hostrecord.CauseDeleted},
-		"host record deleted too":     {[]step{deletePrefix("/muster/")}, hostrecord.CauseDeleted},
-		"by hand, key deleted":        {[]step{byHand, deleteKey}, ""},
-		"by hand, prefix deleted":     {[]step{byHand, deletePrefix(instancePrefix)}, hostrecord.CauseDeleted},
+		"prefix deleted in a txn": {
+			[]step{inTxn(sdk.OpDelete(registry.Prefix, sdk.WithPrefix()))}, hostrecord.CauseDeleted,
+		},
+		"host record deleted too": {[]step{deletePrefix("/muster/")}, hostrecord.CauseDeleted},
+		"by hand, key deleted":    {[]step{byHand, deleteKey}, ""},
+		"by hand, prefix deleted": {[]step{byHand, deletePrefix(instancePrefix)}, hostrecord.CauseDeleted},
 	} {
 		t.Run(name, func(t *testing.T) {
 			testSweep(t, func(f *fixture) {

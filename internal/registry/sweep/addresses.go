@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // Clouds give a dead host's address to a new host, whose ports then accept the readers' probes.
@@ -40,7 +40,7 @@ type port struct {
 }
 
 // isTaken reports whether an endpoint of in has had a new owner since the time heard.
-func (a *addressOwners) isTaken(in *discovery.Instance, heard time.Time) bool {
+func (a *addressOwners) isTaken(in *registry.Instance, heard time.Time) bool {
 	if _, returned := a.registeredAt(a.registry.Instance(in.NS, in.Svc, in.ID)); returned {
 		return false
 	}
@@ -49,7 +49,7 @@ func (a *addressOwners) isTaken(in *discovery.Instance, heard time.Time) bool {
 		appeared, _ := a.createdAt(hostrecord.HostKey(node))
 		return node != in.Node && appeared.After(heard)
 	}
-	return slices.ContainsFunc(in.Endpoints, func(e discovery.Endpoint) bool {
+	return slices.ContainsFunc(in.Endpoints, func(e registry.Endpoint) bool {
 		ip, isIP := e.IP()
 		hasNewInstance := isIP && a.portsAt(ip)[port{e.Proto, e.Port}].After(heard)
 		return hasNewInstance || slices.ContainsFunc(a.hosts[e.Addr], isNewHost)

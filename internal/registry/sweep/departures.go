@@ -6,8 +6,8 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A hostLease names a lease that a host held.
@@ -65,11 +65,12 @@ func (d departures) wasInMaintenance(v *machine.View, loss serviceLoss) bool {
 // inMaintenanceAt reports whether a host was in maintenance as of an event's revision.
 func inMaintenanceAt(v *machine.View, node string, rev int64) (found bool) {
 	// The revision of an event that v still holds is not compacted.
-	_ = v.KV.RangeEach(mvcc.RangeOptions{Key: []byte(discovery.NodeOverrideKey(node)), Rev: rev}, func(r mvcc.Record) bool {
-		o, err := discovery.DecodeOverride(discovery.Ref{ID: node}, r.Value())
-		found = err == nil && o.Admin == discovery.AdminMaintenance
-		return false
-	})
+	_ = v.KV.RangeEach(mvcc.RangeOptions{Key: []byte(registry.NodeOverrideKey(node)), Rev: rev},
+		func(r mvcc.Record) bool {
+			o, err := registry.DecodeOverride(registry.Ref{ID: node}, r.Value())
+			found = err == nil && o.Admin == registry.AdminMaintenance
+			return false
+		})
 	return found
 }
 

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/forget"
 )
 
@@ -14,7 +14,7 @@ func (f *fixture) forget(node string) {
 	f.done(forget.Host(f.Context(), f.client, node))
 }
 
-func draining(in *discovery.Instance) { in.State = discovery.StateDraining }
+func draining(in *registry.Instance) { in.State = registry.StateDraining }
 
 // Each case begins with the host h1, which runs the only instance of web. The leader that saw the
 // events, its successor, and a leader that finds them unread must all write the same records.
@@ -28,26 +28,26 @@ func TestSweepJudgesALossByTheRecordsOfItsTime(t *testing.T) {
 		remove   step = func(f *fixture, _ int64) { f.remove(hostrecord.HostKey("h1")) }
 		expire   step = func(f *fixture, _ int64) { f.expire() }
 		compact  step = func(f *fixture, _ int64) { f.ok(f.client.Compact(f.Context(), f.rev())) }
-		resume   step = func(f *fixture, _ int64) { f.remove(discovery.NodeOverrideKey("h1")) }
+		resume   step = func(f *fixture, _ int64) { f.remove(registry.NodeOverrideKey("h1")) }
 		maintain step = func(f *fixture, _ int64) {
-			o := discovery.Override{Admin: discovery.AdminMaintenance}
-			f.done(f.client.Put(f.Context(), discovery.NodeOverrideKey("h1"), o.Encode()))
+			o := registry.Override{Admin: registry.AdminMaintenance}
+			f.done(f.client.Put(f.Context(), registry.NodeOverrideKey("h1"), o.Encode()))
 		}
 		drain step = func(f *fixture, l int64) { f.register("web", "h1", l, draining) }
 		// The host h0 runs another instance of web.
 		oldServes step = func(f *fixture, _ int64) { f.register("web", "h0", f.keptLease()) }
 		oldDrains step = func(f *fixture, _ int64) { f.register("web", "h0", f.keptLease(), draining) }
 		oldGoes   step = func(f *fixture, _ int64) {
-			f.remove(discovery.Ref{NS: "default", Svc: "web", ID: "h0"}.InstanceKey())
+			f.remove(registry.Ref{NS: "default", Svc: "web", ID: "h0"}.InstanceKey())
 		}
 		oldExpires step = func(f *fixture, _ int64) { f.kept = nil; f.expire() }
 		// A later process that writes no record adopts the lease.
 		downgrade step = func(f *fixture, l int64) {
-			f.register("web", "h1", l, func(in *discovery.Instance) { in.Epoch = 9 })
+			f.register("web", "h1", l, func(in *registry.Instance) { in.Epoch = 9 })
 		}
 		// Another program registers an instance on the host, and its lease is revoked later.
 		outlive step = func(f *fixture, _ int64) {
-			f.register("web", "h1", f.keptLease(), func(in *discovery.Instance) { in.ID = "other" })
+			f.register("web", "h1", f.keptLease(), func(in *registry.Instance) { in.ID = "other" })
 			f.expire()
 			f.ok(f.client.Revoke(f.Context(), f.kept[0]))
 			f.kept = nil
@@ -131,7 +131,7 @@ func TestSweepDropsThePendingLossesThatAreForgotten(t *testing.T) {
 	testSweep(t, func(f *fixture) {
 		f.register("again", "h0", f.lease())
 		f.expire()
-		f.register("again", "h0", f.lease(), func(in *discovery.Instance) { in.State = discovery.StateStarting })
+		f.register("again", "h0", f.lease(), func(in *registry.Instance) { in.State = registry.StateStarting })
 		for _, node := range []string{"forgotten", "kept", "outdated"} {
 			lease := f.lease()
 			f.record(node, hostrecord.Host{Lease: lease})

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
 )
 
@@ -62,7 +62,7 @@ func (t *takeovers) displace(r *kept.Record, suspected time.Time, scope peerScop
 
 // replacementFor describes in as the replacement of old in the lookup of the labels. It omits the
 // other labels that they share, because in alone may be too weak for those lookups.
-func replacementFor(old, in *discovery.Instance, labels []label) kept.Replacement {
+func replacementFor(old, in *registry.Instance, labels []label) kept.Replacement {
 	r := kept.NewReplacement(old, in)
 	r.Tags = slices.DeleteFunc(r.Tags, func(tag string) bool {
 		return slices.Contains(old.Tags, tag) && !slices.Contains(labels, label{tag: tag})
@@ -86,7 +86,7 @@ func hasLeft(r *kept.Record, labels []label) bool {
 // sharedLabels returns the lookups in which confirmed instances may replace in, the most specific
 // first: the labels that it shares with one or several of them, and each shared tag alone. Each
 // includes ports, the labels of its port names.
-func (t *takeovers) sharedLabels(service *catalog.ServiceView, in *discovery.Instance, ports []label) [][]label {
+func (t *takeovers) sharedLabels(service *catalog.ServiceView, in *registry.Instance, ports []label) [][]label {
 	own := labelsOf(in)
 	query := peerQuery{service: service, labels: keyOf(own)}
 	sets, known := t.shared[query]
@@ -100,7 +100,7 @@ func (t *takeovers) sharedLabels(service *catalog.ServiceView, in *discovery.Ins
 			sets = append(sets, labels)
 		}
 	}
-	addShared := func(labels []label, peer *discovery.Instance) {
+	addShared := func(labels []label, peer *registry.Instance) {
 		if len(sets) < maxLabelSets {
 			add(slices.DeleteFunc(slices.Clone(labels), func(l label) bool { return !hasLabels(peer, []label{l}) }))
 		}
@@ -113,7 +113,7 @@ func (t *takeovers) sharedLabels(service *catalog.ServiceView, in *discovery.Ins
 		}
 	}
 	for _, tag := range in.Tags {
-		hasTag := func(peer *discovery.Instance) bool { return slices.Contains(peer.Tags, tag) }
+		hasTag := func(peer *registry.Instance) bool { return slices.Contains(peer.Tags, tag) }
 		if slices.ContainsFunc(confirmed, hasTag) {
 			add(append([]label{{tag: tag}}, ports...))
 		}

@@ -7,14 +7,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
 )
 
 // labelled applies words that are joined by "+". They are zones such as z1, "canary" and tags.
-func labelled(words string) func(*discovery.Instance) {
-	return func(in *discovery.Instance) {
+func labelled(words string) func(*registry.Instance) {
+	return func(in *registry.Instance) {
 		for word := range strings.SplitSeq(words, "+") {
 			switch {
 			case word == "-":
@@ -32,7 +32,7 @@ func labelled(words string) func(*discovery.Instance) {
 // wantLookups checks which lookups the instance db/h1 has left, and which it stays in.
 func (f *fixture) wantLookups(left, stays string) {
 	f.Helper()
-	ref := discovery.Ref{NS: "default", Svc: "db", ID: "h1"}
+	ref := registry.Ref{NS: "default", Svc: "db", ID: "h1"}
 	stored, ok := f.member.View().KV.Get([]byte(kept.Key(ref)))
 	if !ok {
 		f.Fatal("the instance is not kept")
@@ -40,7 +40,7 @@ func (f *fixture) wantLookups(left, stays string) {
 	r, err := kept.Decode(ref, stored.Value())
 	f.ok(err)
 	for lookup := range strings.FieldsSeq(left + " " + stays) {
-		var selects discovery.Instance
+		var selects registry.Instance
 		labelled(lookup)(&selects)
 		if got, want := hasLeft(r, labelsOf(&selects)), slices.Contains(strings.Fields(left), lookup); got != want {
 			f.Errorf("has left %s: got %t, want %t", lookup, got, want)

@@ -4,15 +4,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // startWeb registers an instance of web on a host, under a lease of its own.
-func (f *fixture) startWeb(node string, state discovery.State, status discovery.Status) {
+func (f *fixture) startWeb(node string, state registry.State, status registry.Status) {
 	lease := f.keptLease()
 	f.setHealth(node, lease, status)
-	f.register("web", node, lease, func(in *discovery.Instance) { in.State = state })
+	f.register("web", node, lease, func(in *registry.Instance) { in.State = state })
 }
 
 func (f *fixture) forgetHistory() {
@@ -28,17 +28,17 @@ func (f *fixture) forgetPast() {
 
 func TestDrainExcusesOnlyStoppingWhatItCovers(t *testing.T) {
 	type step = func(*fixture)
-	const up, passing, critical = discovery.StateUp, discovery.StatusPassing, discovery.StatusCritical
+	const up, passing, critical = registry.StateUp, registry.StatusPassing, registry.StatusCritical
 	start := func(node string) step { return func(f *fixture) { f.startWeb(node, up, passing) } }
 	boot := func(node string) step {
-		return func(f *fixture) { f.startWeb(node, discovery.StateStarting, critical) }
+		return func(f *fixture) { f.startWeb(node, registry.StateStarting, critical) }
 	}
 	fail := func(node string) step { return func(f *fixture) { f.setHealth(node, f.kept[0], critical) } }
 	stop := func(node string) step { return func(f *fixture) { f.remove(webOn(node).InstanceKey()) } }
 	drain := func(node string) step {
-		return func(f *fixture) { f.override(discovery.NodeOverrideKey(node), discovery.AdminDrain) }
+		return func(f *fixture) { f.override(registry.NodeOverrideKey(node), registry.AdminDrain) }
 	}
-	resume := func(f *fixture) { f.remove(discovery.NodeOverrideKey("a")) }
+	resume := func(f *fixture) { f.remove(registry.NodeOverrideKey("a")) }
 	overdue := func(f *fixture) { f.skew += 3 * time.Minute }
 
 	// At first, web is healthy on the hosts a and b.
@@ -90,8 +90,8 @@ func TestDrainExcusesOnlyStoppingWhatItCovers(t *testing.T) {
 						f.wantPage(c.pages)
 					}
 
-					f.remove(discovery.NodeOverrideKey("a"))
-					f.remove(discovery.NodeOverrideKey("b"))
+					f.remove(registry.NodeOverrideKey("a"))
+					f.remove(registry.NodeOverrideKey("b"))
 					f.run(time.Second)
 					f.wantKeys(hostrecord.DrainPrefix, "")
 				})
@@ -104,7 +104,7 @@ func TestDrainAtTheMinimumNeedsNoRecordAtFirst(t *testing.T) {
 	testSweep(t, func(f *fixture) {
 		f.expect(1)
 		key := f.register("web", "h1", f.keptLease())
-		f.override(discovery.NodeOverrideKey("h1"), discovery.AdminMaintenance)
+		f.override(registry.NodeOverrideKey("h1"), registry.AdminMaintenance)
 		f.remove(key)
 		f.wantPage(false)
 	})

@@ -5,9 +5,9 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace/suspicion"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // evidence is what one round knows about the instances. Decisions that are made from it do no I/O
@@ -38,7 +38,7 @@ func (e *evidence) createdAt(key string) (time.Time, bool) {
 // confirms reports whether i is healthy, and its host is in contact and renews its lease.
 func (e *evidence) confirms(i *catalog.InstanceView) bool {
 	_, isLate := e.late[i.Lease]
-	return i.Status.Serving() && i.Status != discovery.StatusSuspect && !i.Suspect && !isLate
+	return i.Status.Serving() && i.Status != registry.StatusSuspect && !i.Suspect && !isLate
 }
 
 // lastHeard returns when the holder of a lease with the given time of expiry was last heard.

@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )
@@ -100,8 +100,11 @@ func (f *fixture) keptLease() int64 {
 }
 
 // register stores an instance of svc whose ID, node and owner are node.
-func (f *fixture) register(svc, node string, lease int64, edits ...func(*discovery.Instance)) string {
-	in := discovery.Instance{NS: "default", Svc: svc, ID: node, Node: node, Owner: node, Endpoints: []discovery.Endpoint{{Addr: "10.0.0.1", Port: 80}}}
+func (f *fixture) register(svc, node string, lease int64, edits ...func(*registry.Instance)) string {
+	in := registry.Instance{
+		NS: "default", Svc: svc, ID: node, Node: node, Owner: node,
+		Endpoints: []registry.Endpoint{{Addr: "10.0.0.1", Port: 80}},
+	}
 	for _, edit := range edits {
 		edit(&in)
 	}

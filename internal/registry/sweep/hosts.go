@@ -7,9 +7,9 @@ import (
 
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // outdatedGrace is how long a returned agent has to rewrite its record before the leader deletes
@@ -99,8 +99,8 @@ func (s *hostRecords) lastContact(l lease.Lease, joined, expired time.Time) time
 }
 
 // noteExpiry records that an instance expired with the lease l, which is zero if it is unknown.
-func (s *hostRecords) noteExpiry(in *discovery.Instance, l lease.Lease, at time.Time) {
-	if _, _, err := discovery.ParseKey(discovery.NodeOverrideKey(in.Node)); err != nil {
+func (s *hostRecords) noteExpiry(in *registry.Instance, l lease.Lease, at time.Time) {
+	if _, _, err := registry.ParseKey(registry.NodeOverrideKey(in.Node)); err != nil {
 		return // the instance has no valid node name
 	}
 	var joined time.Time

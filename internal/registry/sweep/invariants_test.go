@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/diagnosis/problem"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/removal"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -51,8 +51,8 @@ func testSite(t *testing.T, hosts int, deployed bool, test func(*site)) {
 		s := &site{fixture: f, planned: deployed}
 		s.steps = []string{fmt.Sprintf("%d hosts, deployed: %t", hosts, deployed)}
 		for minimum, name := range twins {
-			policy := discovery.Service{NS: "default", Name: name, MinHealthy: uint32(minimum)}
-			f.done(f.client.Put(f.Context(), discovery.ServiceKey("default", name), policy.Encode()))
+			policy := registry.Service{NS: "default", Name: name, MinHealthy: uint32(minimum)}
+			f.done(f.client.Put(f.Context(), registry.ServiceKey("default", name), policy.Encode()))
 		}
 		for i := range hosts {
 			s.hosts = append(s.hosts, &modelHost{name: string(rune('a' + i))})
@@ -87,14 +87,14 @@ func (s *site) put(h *modelHost, state string) {
 	record := hostrecord.Host{Lease: h.lease, Epoch: 1, Services: twins}
 	ops := []sdk.Op{sdk.OpPut(hostrecord.HostKey(h.name), hostrecord.Encode(record))}
 	for _, name := range twins {
-		in := discovery.Instance{NS: "default", Svc: name, ID: h.name, Node: h.name, Owner: h.name, Epoch: 1}
-		in.Endpoints = []discovery.Endpoint{{Addr: "10.0.0.1", Port: 80}}
-		health := discovery.Health{Status: discovery.StatusCritical, SinceUnixMS: time.Now().UnixMilli()}
+		in := registry.Instance{NS: "default", Svc: name, ID: h.name, Node: h.name, Owner: h.name, Epoch: 1}
+		in.Endpoints = []registry.Endpoint{{Addr: "10.0.0.1", Port: 80}}
+		health := registry.Health{Status: registry.StatusCritical, SinceUnixMS: time.Now().UnixMilli()}
 		switch state {
 		case "passing":
-			health.Status = discovery.StatusPassing
+			health.Status = registry.StatusPassing
 		case "hanging":
-			in.State = discovery.StateStarting
+			in.State = registry.StateStarting
 		}
 		in.Normalize()
 		ops = append(ops, sdk.OpPut(in.Ref().InstanceKey(), in.Encode(), sdk.WithLease(h.lease)),
@@ -107,10 +107,10 @@ func (s *site) deregister(h *modelHost, cause removal.Cause) {
 	if h.state == "" {
 		return
 	}
-	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: s.client})
+	reg := registry.New(registry.Config{Store: s.client})
 	for _, name := range twins {
-		ref := discovery.Ref{NS: "default", Svc: name, ID: h.name}
-		s.ok(registry.Deregister(removal.WithCause(s.Context(), cause), h.lease, ref))
+		ref := registry.Ref{NS: "default", Svc: name, ID: h.name}
+		s.ok(reg.Deregister(removal.WithCause(s.Context(), cause), h.lease, ref))
 	}
 	s.record(h.name, hostrecord.Host{Lease: h.lease, Epoch: 1})
 	h.state = ""
@@ -160,15 +160,15 @@ func (s *site) apply(action string, h *modelHost) {
 		s.pass(testTTL + time.Second)
 	case "drain":
 		h.drained = true
-		s.override(discovery.NodeOverrideKey(h.name), discovery.AdminDrain)
+		s.override(registry.NodeOverrideKey(h.name), registry.AdminDrain)
 	case "service-drain":
 		h.drained = true
 		for _, name := range twins {
-			s.override(discovery.Ref{NS: "default", Svc: name, ID: h.name}.OverrideKey(), discovery.AdminDrain)
+			s.override(registry.Ref{NS: "default", Svc: name, ID: h.name}.OverrideKey(), registry.AdminDrain)
 		}
 	case "resume":
 		h.drained = false
-		s.remove(discovery.NodeOverrideKey(h.name))
+		s.remove(registry.NodeOverrideKey(h.name))
 	case "wait":
 		s.pass(outageAfter + 5*time.Second)
 	case "long-wait":

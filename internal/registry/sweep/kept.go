@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
 )
 
@@ -180,8 +180,8 @@ func (k *keeper) isRevoked(r *kept.Record) bool {
 	return id != nil && id.Cutoff >= r.Rev
 }
 
-func (k *keeper) isDrained(in *discovery.Instance) bool {
-	return isDrain(k.view, in.Ref().OverrideKey()) || isDrain(k.view, discovery.NodeOverrideKey(in.Node))
+func (k *keeper) isDrained(in *registry.Instance) bool {
+	return isDrain(k.view, in.Ref().OverrideKey()) || isDrain(k.view, registry.NodeOverrideKey(in.Node))
 }
 
 // isDrain reports whether key holds an override that stops traffic.
@@ -190,11 +190,11 @@ func isDrain(v *machine.View, key string) bool {
 	if !ok {
 		return false
 	}
-	o, _ := discovery.DecodeOverride(discovery.Ref{}, r.Value()) // on error, o stops traffic
+	o, _ := registry.DecodeOverride(registry.Ref{}, r.Value()) // on error, o stops traffic
 	return o.Admin != ""
 }
 
-func (k *keeper) hasConfirmedPeer(in *discovery.Instance) bool {
+func (k *keeper) hasConfirmedPeer(in *registry.Instance) bool {
 	service := k.registry.Service(in.NS, in.Svc)
 	return service != nil && slices.ContainsFunc(service.Instances, k.confirms)
 }

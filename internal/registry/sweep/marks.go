@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/suspicion"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
@@ -66,14 +66,14 @@ func HoldsInstances(v *machine.View, lease int64) bool {
 }
 
 func suspectKey(lease int64) string {
-	return string((&machine.Suspicion{Mark: discovery.SuspectMark}).MarkKey(lease))
+	return string((&machine.Suspicion{Mark: registry.SuspectMark}).MarkKey(lease))
 }
 
 // marksIn iterates over the suspect leases and their marks.
 func marksIn(v *machine.View) iter.Seq2[int64, mvcc.Record] {
 	return func(yield func(int64, mvcc.Record) bool) {
-		for r := range recordsBelow(v, discovery.SuspectMark) {
-			if id, ok := discovery.ParseSuspect(string(r.Key())); ok && !yield(id, r) {
+		for r := range recordsBelow(v, registry.SuspectMark) {
+			if id, ok := registry.ParseSuspect(string(r.Key())); ok && !yield(id, r) {
 				return
 			}
 		}

@@ -9,12 +9,12 @@ import (
 
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/diagnosis/hosts"
 	"github.com/musterhq/muster/internal/diagnosis/problem"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const (
@@ -103,9 +103,9 @@ func (s *state) planOutages(
 }
 
 // isExcused reports whether a lost host was drained or forgotten before it returned.
-func (s *state) isExcused(v *machine.View, registry *catalog.Snapshot, node string) bool {
-	return !hasInstance(v, registry, node, nil) &&
-		(s.hosts.records[node] == nil || isDrain(v, discovery.NodeOverrideKey(node)))
+func (s *state) isExcused(v *machine.View, reg *catalog.Snapshot, node string) bool {
+	return !hasInstance(v, reg, node, nil) &&
+		(s.hosts.records[node] == nil || isDrain(v, registry.NodeOverrideKey(node)))
 }
 
 func expectsInstances(service *catalog.ServiceView) bool {

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/removal"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/forget"
 )
 
@@ -44,12 +44,12 @@ type program struct {
 	turn        int // the index of the source
 }
 
-func (p *program) registry() *discovery.Registry {
-	return discovery.NewRegistry(discovery.RegistryConfig{Store: p.client})
+func (p *program) registry() *registry.Registry {
+	return registry.New(registry.Config{Store: p.client})
 }
 
 // start boots the host if necessary, and registers the instance.
-func (p *program) start(state discovery.State, status discovery.Status) {
+func (p *program) start(state registry.State, status registry.Status) {
 	if p.agent == 0 {
 		p.agent = p.keptLease()
 		p.record("h1", hostrecord.Host{Lease: p.agent, Epoch: 1, Services: []string{"web"}})
@@ -59,7 +59,7 @@ func (p *program) start(state discovery.State, status discovery.Status) {
 		p.held = p.keptLease()
 	}
 	p.setHealth("h1", p.held, status)
-	p.register("web", "h1", p.held, func(in *discovery.Instance) { in.Owner, in.Epoch, in.State = p.owner, 1, state })
+	p.register("web", "h1", p.held, func(in *registry.Instance) { in.Owner, in.Epoch, in.State = p.owner, 1, state })
 }
 
 func (p *program) abandon(lease int64) {
@@ -83,7 +83,7 @@ func (p *program) stop() {
 	p.deregister(removal.Deregistered)
 }
 
-func (p *program) failCheck() { p.setHealth("h1", p.held, discovery.StatusCritical) }
+func (p *program) failCheck() { p.setHealth("h1", p.held, registry.StatusCritical) }
 
 func (p *program) crash() {
 	switch {
@@ -113,7 +113,7 @@ func (p *program) shutDown() {
 
 func (p *program) resume() {
 	p.remove(webOn("h1").OverrideKey())
-	p.remove(discovery.NodeOverrideKey("h1"))
+	p.remove(registry.NodeOverrideKey("h1"))
 }
 
 type events map[string]func(*program)
@@ -132,15 +132,15 @@ var failures = events{
 	},
 	"never starts": func(p *program) {
 		p.stop()
-		p.start(discovery.StateStarting, discovery.StatusCritical)
+		p.start(registry.StateStarting, registry.StatusCritical)
 		p.skew += 3 * time.Minute
 	},
 }
 
 var drains = events{
-	"drain":       func(p *program) { p.override(webOn("h1").OverrideKey(), discovery.AdminDrain) },
-	"host drain":  func(p *program) { p.override(discovery.NodeOverrideKey("h1"), discovery.AdminDrain) },
-	"maintenance": func(p *program) { p.override(discovery.NodeOverrideKey("h1"), discovery.AdminMaintenance) },
+	"drain":       func(p *program) { p.override(webOn("h1").OverrideKey(), registry.AdminDrain) },
+	"host drain":  func(p *program) { p.override(registry.NodeOverrideKey("h1"), registry.AdminDrain) },
+	"maintenance": func(p *program) { p.override(registry.NodeOverrideKey("h1"), registry.AdminMaintenance) },
 }
 
 // responses returns what may happen during an outage without repairing it.
@@ -154,15 +154,15 @@ func responses() events {
 		"compaction": func(p *program) { _ = p.client.Compact(p.Context(), p.rev()) }, // fails if repeated
 		"restart": func(p *program) {
 			p.stop()
-			p.start(discovery.StateUp, discovery.StatusCritical)
+			p.start(registry.StateUp, registry.StatusCritical)
 		},
 		"redeployment": func(p *program) {
 			p.stop()
-			p.start(discovery.StateStarting, discovery.StatusCritical)
+			p.start(registry.StateStarting, registry.StatusCritical)
 		},
 		"reboot": func(p *program) {
 			p.shutDown()
-			p.start(discovery.StateStarting, discovery.StatusCritical)
+			p.start(registry.StateStarting, registry.StatusCritical)
 		},
 	}
 	maps.Copy(all, drains)
@@ -195,7 +195,7 @@ func testPrograms(t *testing.T, e events, test func(p *program, event string, rn
 func (p *program) repair() {
 	p.Helper()
 	p.resume()
-	p.start(discovery.StateUp, discovery.StatusPassing)
+	p.start(registry.StateUp, registry.StatusPassing)
 	p.expect(p.minimum)
 	p.run(time.Second)
 	if ids, _ := p.problems(); len(ids) > 0 {

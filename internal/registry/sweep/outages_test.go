@@ -4,11 +4,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/diagnosis/hosts"
 	"github.com/musterhq/muster/internal/diagnosis/problem"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/forget"
 	"github.com/musterhq/muster/sdk"
 )
@@ -44,21 +44,21 @@ func (f *fixture) wantPage(want bool) {
 	}
 }
 
-func webOn(node string) discovery.Ref { return discovery.Ref{NS: "default", Svc: "web", ID: node} }
+func webOn(node string) registry.Ref { return registry.Ref{NS: "default", Svc: "web", ID: node} }
 
-func (f *fixture) setHealth(node string, lease int64, status discovery.Status) {
-	health := discovery.Health{Status: status, SinceUnixMS: time.Now().UnixMilli()}
+func (f *fixture) setHealth(node string, lease int64, status registry.Status) {
+	health := registry.Health{Status: status, SinceUnixMS: time.Now().UnixMilli()}
 	f.done(f.client.Put(f.Context(), webOn(node).HealthKey(), health.Encode(), sdk.WithLease(lease)))
 }
 
 func (f *fixture) override(key, admin string) {
-	o := discovery.Override{Admin: admin}
+	o := registry.Override{Admin: admin}
 	f.done(f.client.Put(f.Context(), key, o.Encode()))
 }
 
 func (f *fixture) expect(minHealthy uint32) {
-	policy := discovery.Service{NS: "default", Name: "web", MinHealthy: minHealthy}
-	f.done(f.client.Put(f.Context(), discovery.ServiceKey("default", "web"), policy.Encode()))
+	policy := registry.Service{NS: "default", Name: "web", MinHealthy: minHealthy}
+	f.done(f.client.Put(f.Context(), registry.ServiceKey("default", "web"), policy.Encode()))
 }
 
 // startFailing starts a host whose instance of web fails its check.
@@ -66,7 +66,7 @@ func (f *fixture) startFailing(node string) {
 	lease := f.keptLease()
 	f.record(node, hostrecord.Host{Lease: lease, Services: []string{"web"}})
 	f.register("web", node, lease)
-	f.setHealth(node, lease, discovery.StatusCritical)
+	f.setHealth(node, lease, registry.StatusCritical)
 }
 
 func TestOutageEnds(t *testing.T) {
@@ -77,7 +77,7 @@ func TestOutageEnds(t *testing.T) {
 		"node forget":      func(f *fixture) { f.forget("h1") },
 		"retention":        func(f *fixture) { f.skew = hostrecord.Retention },
 		"short job": func(f *fixture) {
-			f.override(discovery.NodeOverrideKey("h1"), discovery.AdminDrain)
+			f.override(registry.NodeOverrideKey("h1"), registry.AdminDrain)
 			f.remove(f.register("web", "h2", f.keptLease()))
 		},
 	} {
@@ -102,7 +102,7 @@ func TestOutageEnds(t *testing.T) {
 }
 
 func TestRemovalEndsOnlyAnOutageOfStartingInstances(t *testing.T) {
-	const up, starting, critical = discovery.StateUp, discovery.StateStarting, discovery.StatusCritical
+	const up, starting, critical = registry.StateUp, registry.StateStarting, registry.StatusCritical
 	stick := func(p *program) { // as a registrar does
 		p.start(starting, critical)
 		p.run(time.Second)
@@ -124,12 +124,12 @@ func TestRemovalEndsOnlyAnOutageOfStartingInstances(t *testing.T) {
 		"minimum": {func(p *program) { stick(p); p.expect(1); outage(p) }, true},
 		"had passed": {func(p *program) {
 			p.start(starting, critical)
-			p.start(up, discovery.StatusPassing)
+			p.start(up, registry.StatusPassing)
 			p.failCheck()
 			outage(p)
 		}, true},
 		"crash before": {func(p *program) {
-			p.start(up, discovery.StatusPassing)
+			p.start(up, registry.StatusPassing)
 			p.crash()
 			stick(p)
 			outage(p)
@@ -158,16 +158,16 @@ func TestRemovalEndsOnlyAnOutageOfStartingInstances(t *testing.T) {
 }
 
 func TestLostHostStopsCountingOnceItIsReplaced(t *testing.T) {
-	const absent = discovery.StateDraining + 1
+	const absent = registry.StateDraining + 1
 	for name, c := range map[string]struct {
-		beside, after discovery.State // the state of another instance before and after the loss, if any
+		beside, after registry.State // the state of another instance before and after the loss, if any
 		lasts         time.Duration
 		pages         bool
 	}{
-		"survivor":       {beside: discovery.StateUp, after: absent, pages: true},
-		"replacement":    {beside: absent, after: discovery.StateUp, lasts: time.Second},
-		"short job":      {beside: absent, after: discovery.StateUp},
-		"never started":  {beside: discovery.StateStarting, after: absent, pages: true},
+		"survivor":       {beside: registry.StateUp, after: absent, pages: true},
+		"replacement":    {beside: absent, after: registry.StateUp, lasts: time.Second},
+		"short job":      {beside: absent, after: registry.StateUp},
+		"never started":  {beside: registry.StateStarting, after: absent, pages: true},
 		"no replacement": {beside: absent, after: absent, pages: true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -175,9 +175,9 @@ func TestLostHostStopsCountingOnceItIsReplaced(t *testing.T) {
 				lease := f.lease()
 				f.record("h1", hostrecord.Host{Lease: lease, Services: []string{"web"}})
 				f.register("web", "h1", lease)
-				start := func(state discovery.State) {
+				start := func(state registry.State) {
 					if state != absent {
-						f.register("web", "h2", f.keptLease(), func(in *discovery.Instance) { in.State = state })
+						f.register("web", "h2", f.keptLease(), func(in *registry.Instance) { in.State = state })
 					}
 				}
 				start(c.beside)
@@ -205,7 +205,7 @@ func TestOutageSurvivesForgettingOneOfItsHosts(t *testing.T) {
 		f.run(outageAfter + time.Second)
 		f.kept = f.kept[1:]
 		f.expire()
-		f.override(discovery.NodeOverrideKey("h2"), discovery.AdminDrain)
+		f.override(registry.NodeOverrideKey("h2"), registry.AdminDrain)
 		f.forget("h1")
 		f.run(time.Second)
 		f.wantPage(true)
@@ -218,9 +218,9 @@ func TestShortFailuresDoNotAddUpToAnOutage(t *testing.T) {
 		for range 3 {
 			f.run(outageAfter - 2*time.Second)
 			f.wantKeys(hostrecord.VanishedPrefix, "")
-			f.setHealth("h1", f.kept[0], discovery.StatusPassing)
+			f.setHealth("h1", f.kept[0], registry.StatusPassing)
 			f.run(roundEvery)
-			f.setHealth("h1", f.kept[0], discovery.StatusCritical)
+			f.setHealth("h1", f.kept[0], registry.StatusCritical)
 		}
 	})
 }
@@ -242,7 +242,7 @@ func TestOutageOfAMissingServiceEndsWithItsMinimum(t *testing.T) {
 func TestForgettingEndsAnOutageThatFollowedADrain(t *testing.T) {
 	testSweep(t, func(f *fixture) {
 		f.register("web", "h1", f.keptLease())
-		f.override(webOn("h1").OverrideKey(), discovery.AdminDrain)
+		f.override(webOn("h1").OverrideKey(), registry.AdminDrain)
 		f.remove(f.register("web", "h2", f.keptLease()))
 		f.run(outageAfter + time.Second)
 		f.wantPage(true)

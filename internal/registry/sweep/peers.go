@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/lease"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // peers sums up the instances that a lookup finds, as seen from one priority. It follows the
@@ -19,7 +19,7 @@ type peers struct {
 	hasPrimary, hasStandby bool
 	changed                int64 // the last revision that changed a confirmed instance
 	// instances holds the confirmed instances of all priorities.
-	instances []*discovery.Instance
+	instances []*registry.Instance
 }
 
 func (p *peers) standbyServes() bool { return p.hasStandby && !p.onTime }
@@ -28,8 +28,8 @@ func (p *peers) standbyServes() bool { return p.hasStandby && !p.onTime }
 type tally struct{ count, weight uint64 }
 
 func (t *tally) add(i *catalog.InstanceView) {
-	var probed *discovery.Endpoint
-	isTCP := func(e discovery.Endpoint) bool { return e.Proto == discovery.DefaultProto }
+	var probed *registry.Endpoint
+	isTCP := func(e registry.Endpoint) bool { return e.Proto == registry.DefaultProto }
 	if k := slices.IndexFunc(i.Instance.Endpoints, isTCP); k >= 0 {
 		probed = &i.Instance.Endpoints[k]
 	}
@@ -44,7 +44,7 @@ func (t tally) exceeds(other tally) bool {
 // A label is a tag, a zone or a port name by which a lookup can select instances.
 type label struct{ tag, zone, port string }
 
-func labelsOf(in *discovery.Instance) (labels []label) {
+func labelsOf(in *registry.Instance) (labels []label) {
 	for _, tag := range in.Tags {
 		labels = append(labels, label{tag: tag})
 	}
@@ -61,7 +61,7 @@ func labelsOf(in *discovery.Instance) (labels []label) {
 
 func keyOf(labels []label) string { return fmt.Sprintf("%q", labels) }
 
-func hasLabels(in *discovery.Instance, labels []label) bool {
+func hasLabels(in *registry.Instance, labels []label) bool {
 	return !slices.ContainsFunc(labels, func(l label) bool {
 		if l.zone != "" {
 			return in.Locality.Zone != l.zone
@@ -69,7 +69,7 @@ func hasLabels(in *discovery.Instance, labels []label) bool {
 		if l.port == "" {
 			return !slices.Contains(in.Tags, l.tag)
 		}
-		return !slices.ContainsFunc(in.Endpoints, func(e discovery.Endpoint) bool { return e.Name == l.port })
+		return !slices.ContainsFunc(in.Endpoints, func(e registry.Endpoint) bool { return e.Name == l.port })
 	})
 }
 
@@ -138,8 +138,8 @@ func (t *takeovers) peersOf(service *catalog.ServiceView, priority uint32, label
 		}
 		if i := service.Instance(r.Instance.ID); hasLabels(&r.Instance, labels) && (i == nil || !i.Status.Serving()) {
 			p.addSuspect(&catalog.InstanceView{
-				Instance: r.Instance, Health: r.Health, Status: discovery.StatusSuspect,
-				Override: &discovery.Override{Weight: r.Weight},
+				Instance: r.Instance, Health: r.Health, Status: registry.StatusSuspect,
+				Override: &registry.Override{Weight: r.Weight},
 			}, priority)
 		}
 	}

@@ -8,10 +8,10 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/diagnosis/hosts"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func (s *hostRecords) noteForgotten(n catalog.ServiceName, rev int64) {
@@ -19,16 +19,16 @@ func (s *hostRecords) noteForgotten(n catalog.ServiceName, rev int64) {
 }
 
 // noteIfHealthy reads a write of an instance, which may be gone before the next round.
-func (s *hostRecords) noteIfHealthy(v *machine.View, ref discovery.Ref, r mvcc.Record, writeAt writeLookup) {
+func (s *hostRecords) noteIfHealthy(v *machine.View, ref registry.Ref, r mvcc.Record, writeAt writeLookup) {
 	if _, ok := s.awaited[hostrecord.ServiceName(ref.NS, ref.Svc)]; ok && wasHealthy(v, ref, r) {
-		in, _ := discovery.DecodeInstance(ref, r.Value()) // wasHealthy has decoded it
+		in, _ := registry.DecodeInstance(ref, r.Value()) // wasHealthy has decoded it
 		s.noteHealthy(&in, r.CreateRevision(), writeAt)
 	}
 }
 
 // noteHealthy notes the start of a healthy instance of an awaited service, and reports whether it is
 // the latest. Without a start time, it uses that of the revision that created the instance.
-func (s *hostRecords) noteHealthy(in *discovery.Instance, created int64, writeAt writeLookup) bool {
+func (s *hostRecords) noteHealthy(in *registry.Instance, created int64, writeAt writeLookup) bool {
 	name, start := hostrecord.ServiceName(in.NS, in.Svc), time.UnixMilli(in.StartUnixMS)
 	if in.StartUnixMS == 0 {
 		write, _ := writeAt(created)
@@ -43,15 +43,15 @@ func (s *hostRecords) noteHealthy(in *discovery.Instance, created int64, writeAt
 
 // findReplacements notes the healthy instances of the awaited services, and reports whether one of
 // them may replace a host.
-func (s *hostRecords) findReplacements(v *machine.View, registry *catalog.Snapshot, writeAt writeLookup) (found bool) {
+func (s *hostRecords) findReplacements(v *machine.View, reg *catalog.Snapshot, writeAt writeLookup) (found bool) {
 	for name := range s.awaited {
 		svc, ns, _ := strings.Cut(name, ".")
-		service := registry.Service(cmp.Or(ns, discovery.DefaultNamespace), svc)
+		service := reg.Service(cmp.Or(ns, registry.DefaultNamespace), svc)
 		if service == nil {
 			continue
 		}
 		for _, i := range service.WithWorkers() {
-			if i.Status != discovery.StatusPassing && i.Status != discovery.StatusWarning {
+			if i.Status != registry.StatusPassing && i.Status != registry.StatusWarning {
 				continue
 			}
 			r, ok := v.KV.Get([]byte(i.Instance.Ref().InstanceKey()))

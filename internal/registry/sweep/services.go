@@ -5,10 +5,10 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/removal"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // serviceRecords maintains the records of vanished services. Its maps are keyed by "ns/svc".
@@ -57,7 +57,7 @@ var accidents = map[removal.Cause]string{
 const maxVanishedText = 255
 
 // describeLastInstance returns the fields of a record that come from the service's last instance.
-func describeLastInstance(in *discovery.Instance) hostrecord.Vanished {
+func describeLastInstance(in *registry.Instance) hostrecord.Vanished {
 	r := hostrecord.Vanished{Instance: in.ID, Node: in.Node}
 	if name := in.GivenName(); name != in.Svc && len(name) <= maxVanishedText {
 		r.OriginalName = name
@@ -121,24 +121,24 @@ func anyInstance(v *machine.View, name string, matches func(mvcc.Record) bool) (
 // hasStarted reports whether a stored instance is past starting. An instance that is still starting
 // does not end an outage, because it may never pass its checks.
 func hasStarted(r mvcc.Record) bool {
-	_, ref, err := discovery.ParseKey(string(r.Key()))
+	_, ref, err := registry.ParseKey(string(r.Key()))
 	if err != nil {
 		return false
 	}
-	in, err := discovery.DecodeInstance(ref, r.Value())
-	return err != nil || in.State != discovery.StateStarting
+	in, err := registry.DecodeInstance(ref, r.Value())
+	return err != nil || in.State != registry.StateStarting
 }
 
 // wasHealthy reports whether a stored instance took traffic when it was written. It may be gone before
 // the next round.
-func wasHealthy(v *machine.View, ref discovery.Ref, r mvcc.Record) bool {
-	in, err := discovery.DecodeInstance(ref, r.Value())
-	healthy := err == nil && discovery.Effective(&in, nil, nil, false).Serving()
+func wasHealthy(v *machine.View, ref registry.Ref, r mvcc.Record) bool {
+	in, err := registry.DecodeInstance(ref, r.Value())
+	healthy := err == nil && registry.Effective(&in, nil, nil, false).Serving()
 	at, err := v.KV.At(r.ModRevision())
 	if !healthy || err != nil {
 		return false
 	}
-	for _, key := range []string{ref.OverrideKey(), discovery.NodeOverrideKey(in.Node)} {
+	for _, key := range []string{ref.OverrideKey(), registry.NodeOverrideKey(in.Node)} {
 		if at.Get([]byte(key)) != nil {
 			return false
 		}
@@ -148,7 +148,7 @@ func wasHealthy(v *machine.View, ref discovery.Ref, r mvcc.Record) bool {
 	if stored == nil {
 		return true
 	}
-	health, err := discovery.DecodeHealth(ref, stored.Value())
+	health, err := registry.DecodeHealth(ref, stored.Value())
 	return err == nil && health.Status.Serving() && len(health.Provisional) == 0
 }
 
@@ -157,12 +157,12 @@ func isDraining(r mvcc.Record) bool {
 	if r == nil {
 		return false
 	}
-	_, ref, err := discovery.ParseKey(string(r.Key()))
+	_, ref, err := registry.ParseKey(string(r.Key()))
 	if err != nil {
 		return false
 	}
-	in, err := discovery.DecodeInstance(ref, r.Value())
-	return err == nil && in.State == discovery.StateDraining
+	in, err := registry.DecodeInstance(ref, r.Value())
+	return err == nil && in.State == registry.StateDraining
 }
 
 // plan adds the changes of the records to p.

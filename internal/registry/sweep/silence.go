@@ -11,8 +11,8 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
 	"github.com/musterhq/muster/sdk"
 )
@@ -28,7 +28,7 @@ func (s *Sweeper) handleSilence(ctx context.Context, v *machine.View, late renew
 		}
 	}
 
-	maps.DeleteFunc(state.withdrawn, func(ref discovery.Ref, _ int64) bool {
+	maps.DeleteFunc(state.withdrawn, func(ref registry.Ref, _ int64) bool {
 		return changeOf(v, kept.Key(ref)).rev == 0
 	})
 	keeps := countKept(v) > 0 || late.anyExpiring()
@@ -43,11 +43,11 @@ func (s *Sweeper) handleSilence(ctx context.Context, v *machine.View, late renew
 		return markErr
 	}
 
-	registry, err := s.registry(ctx, state.instancesRev)
+	reg, err := s.registry(ctx, state.instancesRev)
 	if err != nil {
 		return err
 	}
-	e := &evidence{view: v, registry: registry, late: late, writeAt: s.journal.Lookup, now: now}
+	e := &evidence{view: v, registry: reg, late: late, writeAt: s.journal.Lookup, now: now}
 	owners := newAddressOwners(e, state.hosts.records)
 	if keeps {
 		s.write(ctx, v, state.planKept(e, owners), now)

@@ -16,9 +16,9 @@ import (
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/node/restore"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/forget"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/membertest"
@@ -34,7 +34,7 @@ func testSilence(t *testing.T, name string, test func(f *fixture)) {
 		synctest.Test(t, func(t *testing.T) {
 			f := &fixture{T: t, limits: defaultLimits, suspectTime: testSuspectTime}
 			f.member = membertest.OpenWithSuspects(t, node.SuspectConfig{
-				Below: discovery.Leased(), Mark: discovery.SuspectMark, Keep: testSuspectTime,
+				Below: registry.Leased(), Mark: registry.SuspectMark, Keep: testSuspectTime,
 				Breaker:  lease.Breaker{Share: 0.15, Least: 20, Owners: 2, Hosts: 3},
 				HostOf:   func(key, _ []byte) string { return path.Base(string(key)) },
 				Departed: MustExpire,
@@ -56,20 +56,20 @@ func (f *fixture) startAgent(node, svc string, lease int64) hostrecord.Host {
 
 // offerFailover lets a service fail over to a linked data centre that has one instance.
 func (f *fixture) offerFailover(svc, dc string) {
-	remote := discovery.Instance{NS: "default", Svc: svc, ID: "far", Node: "far"}
+	remote := registry.Instance{NS: "default", Svc: svc, ID: "far", Node: "far"}
 	at("10.2.0.7", 80)(&remote)
 	key, value := registrytest.Registered(remote)
-	policy := discovery.Service{NS: "default", Name: svc, Failover: []string{dc}}
+	policy := registry.Service{NS: "default", Name: svc, Failover: []string{dc}}
 	f.done(f.client.Txn(f.Context(), sdk.Txn{Then: []sdk.Op{
 		sdk.OpPut(linkstate.NameKey, []byte("us")),
 		sdk.OpPut(linkstate.Key(dc, key), value),
 		sdk.OpPut(linkstate.CursorKey(dc), linkstate.Cursor{Heard: time.Now()}.Encode()),
-		sdk.OpPut(discovery.ServiceKey("default", svc), policy.Encode()),
+		sdk.OpPut(registry.ServiceKey("default", svc), policy.Encode()),
 	}}))
 }
 
-func at(addr string, port uint32) func(*discovery.Instance) {
-	return func(in *discovery.Instance) { in.Endpoints = []discovery.Endpoint{{Addr: addr, Port: port}} }
+func at(addr string, port uint32) func(*registry.Instance) {
+	return func(in *registry.Instance) { in.Endpoints = []registry.Endpoint{{Addr: addr, Port: port}} }
 }
 
 func (f *fixture) wantMarked(lease int64, want bool) {
@@ -126,28 +126,28 @@ func TestAnElectionDoesNotEndAnOverdueMark(t *testing.T) {
 }
 
 func TestLastInstancesOfAnAgentAreKept(t *testing.T) {
-	ref := discovery.Ref{NS: "default", Svc: "web", ID: "h1"}
-	drain := discovery.Override{Admin: discovery.AdminDrain}
+	ref := registry.Ref{NS: "default", Svc: "web", ID: "h1"}
+	drain := registry.Override{Admin: registry.AdminDrain}
 	for name, end := range map[string]func(f *fixture){
 		"until the suspect time ends": func(f *fixture) { f.run(testSuspectTime) },
 		"until the host returns":      func(f *fixture) { f.startAgent("h1", "web", f.keptLease()) },
 		"until it returns without it": func(f *fixture) { f.record("h1", hostrecord.Host{Lease: f.keptLease()}) },
 		"until it is forgotten":       func(f *fixture) { f.done(forget.Host(f.Context(), f.client, "h1")) },
 		"until a deregistration": func(f *fixture) {
-			f.done(discovery.Remove(f.Context(), f.client, ref, "", ""))
+			f.done(registry.Remove(f.Context(), f.client, ref, "", ""))
 		},
 		"until its port is taken": func(f *fixture) { f.register("other", "h9", f.keptLease()) },
 		"until a standby takes over": func(f *fixture) {
-			standby := func(in *discovery.Instance) { in.Priority = 20 }
+			standby := func(in *registry.Instance) { in.Priority = 20 }
 			f.register("web", "h9", f.keptLease(), at("10.0.0.9", 80), standby)
 			f.run(takeoverTime)
 		},
 		"until it fails over": func(f *fixture) { f.offerFailover("web", "eu") },
 		"until its drain": func(f *fixture) {
-			f.done(discovery.SetOverride(f.Context(), f.client, ref, drain, time.Hour))
+			f.done(registry.SetOverride(f.Context(), f.client, ref, drain, time.Hour))
 		},
 		"until its host's drain": func(f *fixture) {
-			f.done(f.client.Put(f.Context(), discovery.NodeOverrideKey("h1"), drain.Encode()))
+			f.done(f.client.Put(f.Context(), registry.NodeOverrideKey("h1"), drain.Encode()))
 		},
 	} {
 		testSilence(t, name, func(f *fixture) {
@@ -212,19 +212,19 @@ func TestSuspectTimeBlocksNothing(t *testing.T) {
 	})
 
 	testSilence(t, "a standby", func(f *fixture) {
-		f.register("web", "h9", f.keptLease(), at("10.0.0.9", 80), func(in *discovery.Instance) { in.Priority = 20 })
+		f.register("web", "h9", f.keptLease(), at("10.0.0.9", 80), func(in *registry.Instance) { in.Priority = 20 })
 		f.loseThree(func() {})
 		f.run(takeoverTime)
 		f.wantKeys(keyspace.Instances+"default/web/", "h1 h2 h3 h9")
-		f.done(f.client.Put(f.Context(), discovery.ServiceKey("default", "web"), []byte(`{"best_priority_only":true}`)))
+		f.done(f.client.Put(f.Context(), registry.ServiceKey("default", "web"), []byte(`{"best_priority_only":true}`)))
 		f.run(time.Second)
 		f.wantKeys(keyspace.Instances+"default/web/", "h9")
 	})
 
 	testSilence(t, "a standby that returns from the same outage", func(f *fixture) {
-		f.done(f.client.Put(f.Context(), discovery.ServiceKey("default", "web"), []byte(`{"best_priority_only":true}`)))
+		f.done(f.client.Put(f.Context(), registry.ServiceKey("default", "web"), []byte(`{"best_priority_only":true}`)))
 		h := f.startAgent("h9", "web", f.lease())
-		f.register("web", "h9", h.Lease, at("10.0.0.9", 80), func(in *discovery.Instance) { in.Priority = 20 })
+		f.register("web", "h9", h.Lease, at("10.0.0.9", 80), func(in *registry.Instance) { in.Priority = 20 })
 		f.loseThree(func() {})
 		f.kept = []int64{h.Lease}
 		f.run(takeoverTime - time.Second)
@@ -320,8 +320,8 @@ func TestExternalNameEndsNoOutage(t *testing.T) {
 	testSilence(t, "web", func(f *fixture) {
 		f.startAgent("h1", "web", f.lease())
 		f.expire()
-		policy := discovery.Service{NS: "default", Name: "web", ExternalName: "web.example.org"}
-		f.done(f.client.Put(f.Context(), discovery.ServiceKey("default", "web"), policy.Encode()))
+		policy := registry.Service{NS: "default", Name: "web", ExternalName: "web.example.org"}
+		f.done(f.client.Put(f.Context(), registry.ServiceKey("default", "web"), policy.Encode()))
 		f.run(time.Second)
 		f.wantKeys(keyspace.Kept, "web/h1")
 		f.wantPage(true)

@@ -5,8 +5,8 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A progress says whether instances have got past their start. The greatest one stands for a
@@ -29,7 +29,7 @@ type removedInstances struct {
 
 // noteRemoval judges an instance that the revision rev has removed, or has replaced with a starting
 // one. It does so at once, because a compaction would hide the instance.
-func (s *serviceRecords) noteRemoval(v *machine.View, ref discovery.Ref, rev int64, when time.Time) {
+func (s *serviceRecords) noteRemoval(v *machine.View, ref registry.Ref, rev int64, when time.Time) {
 	name, found := ref.NS+"/"+ref.Svc, progressUnknown
 	if at, err := v.KV.At(rev - 1); err == nil {
 		found = instanceProgress(at, ref)
@@ -60,17 +60,17 @@ func (s *state) progressOf(v *machine.View, name string, service *catalog.Servic
 // instanceProgress returns stillStarting for an instance that was registered as starting and has
 // not been healthy since. Its state does not suffice, because a registrar changes it when a check
 // is stuck.
-func instanceProgress(at *mvcc.Moment, ref discovery.Ref) progress {
+func instanceProgress(at *mvcc.Moment, ref registry.Ref) progress {
 	var left int64 // the revision that ended the state
 	read := 0
 	for r := range at.Versions([]byte(ref.InstanceKey())) {
-		in, err := discovery.DecodeInstance(ref, r.Value())
+		in, err := registry.DecodeInstance(ref, r.Value())
 		switch read++; {
 		case err != nil, read > maxVersions: // a tombstone cannot be decoded
 			return progressUnknown
-		case in.State == discovery.StateStarting && left == 0:
+		case in.State == registry.StateStarting && left == 0:
 			return stillStarting
-		case in.State == discovery.StateStarting:
+		case in.State == registry.StateStarting:
 			return progressSince(at, ref, left)
 		case r.ModRevision() == r.CreateRevision():
 			return started
@@ -81,10 +81,10 @@ func instanceProgress(at *mvcc.Moment, ref discovery.Ref) progress {
 }
 
 // progressSince returns stillStarting if an instance's checks have failed from the revision rev on.
-func progressSince(at *mvcc.Moment, ref discovery.Ref, rev int64) progress {
+func progressSince(at *mvcc.Moment, ref registry.Ref, rev int64) progress {
 	read := 0
 	for r := range at.Versions([]byte(ref.HealthKey())) {
-		health, err := discovery.DecodeHealth(ref, r.Value())
+		health, err := registry.DecodeHealth(ref, r.Value())
 		switch read++; {
 		case err != nil, health.Status.Serving():
 			return started

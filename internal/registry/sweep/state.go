@@ -13,12 +13,12 @@ import (
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/simbug"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/removal"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
@@ -34,9 +34,9 @@ type state struct {
 	// spareKept and spareExpired cover the kept instances and those in their suspect time.
 	spareKept, spareExpired spareTimes
 	// withdrawn holds the revision at which a kept instance was removed, unless it merely expired.
-	withdrawn map[discovery.Ref]int64
+	withdrawn map[registry.Ref]int64
 	// overridden holds the nodes of the newly written instances that have an override.
-	overridden map[discovery.Ref]string
+	overridden map[registry.Ref]string
 	// Overdue hosts are not marked before markRetryAt, and replaced instances not sought before yieldAt.
 	markRetryAt, yieldAt time.Time
 
@@ -63,7 +63,7 @@ func newState(v *machine.View, from int64, limits limits, suspectTime time.Durat
 	s.services = serviceRecords{limit: limits.vanished, losses: map[string]serviceLoss{}}
 	s.services.removed = map[string]removedInstances{}
 	s.excuses.marked = map[int64]time.Time{}
-	s.withdrawn, s.overridden = map[discovery.Ref]int64{}, map[discovery.Ref]string{}
+	s.withdrawn, s.overridden = map[registry.Ref]int64{}, map[registry.Ref]string{}
 	s.load(v, now)
 	return s
 }
@@ -89,7 +89,7 @@ func (s *state) reload(v *machine.View, key string, now time.Time) {
 	}
 }
 
-var instancePrefix = discovery.Leased()[0]
+var instancePrefix = registry.Leased()[0]
 
 // A writeLookup returns the write that created a revision, if the journal has it.
 type writeLookup func(rev int64) (journal.Write, bool)
@@ -174,7 +174,7 @@ func hasPrefix(key []byte, prefix string) bool {
 }
 
 func (s *state) followInstance(v *machine.View, e mvcc.Event, writeAt writeLookup, now time.Time) {
-	_, ref, err := discovery.ParseKey(string(e.KV.Key()))
+	_, ref, err := registry.ParseKey(string(e.KV.Key()))
 	if err != nil {
 		return
 	}
@@ -212,11 +212,11 @@ func (s *state) followInstance(v *machine.View, e mvcc.Event, writeAt writeLooku
 	if record == nil || !ended && cause == removal.Deregistered && len(s.hosts.losses) == 0 {
 		return
 	}
-	in, err := discovery.DecodeInstance(ref, record.Value())
+	in, err := registry.DecodeInstance(ref, record.Value())
 	if err != nil {
 		return
 	}
-	if accident, ok := accidents[cause]; ok && cause.IsAccident(in.Epoch) && in.State != discovery.StateDraining {
+	if accident, ok := accidents[cause]; ok && cause.IsAccident(in.Epoch) && in.State != registry.StateDraining {
 		loss := serviceLoss{Vanished: describeLastInstance(&in), rev: e.Rev}
 		loss.Since, loss.Cause = hostrecord.Time(cmp.Or(write.Time, now)), accident
 		s.services.noteLoss(name, loss, now)
@@ -250,11 +250,11 @@ func (s *state) followInstance(v *machine.View, e mvcc.Event, writeAt writeLooku
 
 // isCleanExit reports whether an instance meant to go when its lease ended. That is so if it was
 // draining. Clients of the HTTP API and of discovery.Announce also deregister by revoking a lease.
-func isCleanExit(in *discovery.Instance, how journal.How) bool {
+func isCleanExit(in *registry.Instance, how journal.How) bool {
 	if simbug.On(simbug.ExpiryLooksClean) {
 		return true
 	}
-	return in.State == discovery.StateDraining || how == journal.Revoke && (in.Owner == "http" || in.Owner == "sdk")
+	return in.State == registry.StateDraining || how == journal.Revoke && (in.Owner == "http" || in.Owner == "sdk")
 }
 
 // isDue reports whether plan may find something to do. The end of a lease without keys makes no

@@ -9,9 +9,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const (
@@ -100,11 +100,11 @@ func (s *Sweeper) endInheritedInstanceDrains(ctx context.Context, v *machine.Vie
 }
 
 // noteOverridden records a newly written instance if it has an override.
-func (s *state) noteOverridden(v *machine.View, ref discovery.Ref, value []byte) {
+func (s *state) noteOverridden(v *machine.View, ref registry.Ref, value []byte) {
 	if _, ok := v.KV.Get([]byte(ref.OverrideKey())); !ok {
 		return
 	}
-	if in, err := discovery.DecodeInstance(ref, value); err == nil {
+	if in, err := registry.DecodeInstance(ref, value); err == nil {
 		s.overridden[ref] = in.Node
 	}
 }

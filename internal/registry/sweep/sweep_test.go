@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/node/restore"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -116,15 +116,15 @@ func TestSweepDoesNotOverwriteANewerRecord(t *testing.T) {
 
 func TestSweepRecordsOnlyServicesThatWentUnannounced(t *testing.T) {
 	testSweep(t, func(f *fixture) {
-		owner := func(name string) func(*discovery.Instance) {
-			return func(in *discovery.Instance) { in.Owner, in.Node = name, "" }
+		owner := func(name string) func(*registry.Instance) {
+			return func(in *registry.Instance) { in.Owner, in.Node = name, "" }
 		}
 		f.register("expired", "h1", f.lease())
-		f.register("worker", "h2", f.lease(), func(in *discovery.Instance) { in.Worker, in.Endpoints = true, nil })
+		f.register("worker", "h2", f.lease(), func(in *registry.Instance) { in.Worker, in.Endpoints = true, nil })
 		f.register("expired-http", "h3", f.lease(), owner("http"))
 		f.register("survives", "h4", f.lease())
 		f.register("survives", "h5", f.keptLease())
-		f.register("draining", "h6", f.lease(), func(in *discovery.Instance) { in.State = discovery.StateDraining })
+		f.register("draining", "h6", f.lease(), func(in *registry.Instance) { in.State = registry.StateDraining })
 		f.remove(f.register("deregistered", "h7", f.lease()))
 		pod, revoked := f.lease(), f.lease()
 		f.register("pod", "h8", pod)
@@ -156,24 +156,28 @@ func TestSweepRecordsHowToFindAVanishedService(t *testing.T) {
 		read := func(svc string) hostrecord.Vanished {
 			return readRecord[hostrecord.Vanished](f, hostrecord.VanishedKey("default", svc))
 		}
-		long := strings.Repeat("<", discovery.MaxText) // JSON takes six bytes for each
-		f.register(discovery.Label("库存"), "h1", f.lease(), func(in *discovery.Instance) { in.OriginalName, in.Tags = "库存", []string{"a", "b"} })
-		f.register("forged", "h2", f.lease(), func(in *discovery.Instance) { in.OriginalName = "库存" })
-		f.register(discovery.Label(long), "h3", f.lease(), func(in *discovery.Instance) {
+		long := strings.Repeat("<", registry.MaxText) // JSON takes six bytes for each
+		f.register(registry.Label("库存"), "h1", f.lease(), func(in *registry.Instance) {
+			in.OriginalName, in.Tags = "库存", []string{"a", "b"}
+		})
+		f.register("forged", "h2", f.lease(), func(in *registry.Instance) { in.OriginalName = "库存" })
+		f.register(registry.Label(long), "h3", f.lease(), func(in *registry.Instance) {
 			in.OriginalName = long
-			for i := range discovery.MaxTags {
+			for i := range registry.MaxTags {
 				in.Tags = append(in.Tags, fmt.Sprint(i, long[:60]))
 			}
 		})
 		f.expire()
-		if got := read(discovery.Label("库存")); got.OriginalName != "库存" || got.Addr != "10.0.0.1" || fmt.Sprint(got.Tags) != "[a b]" {
+		if got := read(registry.Label("库存")); got.OriginalName != "库存" ||
+			got.Addr != "10.0.0.1" || fmt.Sprint(got.Tags) != "[a b]" {
 			f.Errorf("got %+v", got)
 		}
 		if got := read("forged"); got.OriginalName != "" {
 			f.Errorf("the record has the original name of another service: %+v", got)
 		}
-		key := hostrecord.VanishedKey("default", discovery.Label(long))
-		if got := read(discovery.Label(long)); len(got.Tags) == 0 || !keyspace.IsRecord([]byte(key), hostrecord.Encode(got)) {
+		key := hostrecord.VanishedKey("default", registry.Label(long))
+		if got := read(registry.Label(long)); len(got.Tags) == 0 ||
+			!keyspace.IsRecord([]byte(key), hostrecord.Encode(got)) {
 			f.Errorf("the record has no tags, or is too large for a full store: %+v", got)
 		}
 	})
@@ -193,7 +197,7 @@ func TestSweepKeepsAVanishedServiceUntilAnInstanceHasStarted(t *testing.T) {
 		f.register("web", "h1", f.lease())
 		f.expire()
 		lease := f.keptLease()
-		f.register("web", "h1", lease, func(in *discovery.Instance) { in.State = discovery.StateStarting })
+		f.register("web", "h1", lease, func(in *registry.Instance) { in.State = registry.StateStarting })
 		f.run(time.Second)
 		f.newLeader()
 		f.run(time.Second)
@@ -208,7 +212,7 @@ func TestSweepInfersAHostOnlyWhenAllItsInstancesHaveExpired(t *testing.T) {
 	testSweep(t, func(f *fixture) {
 		lease := f.lease()
 		f.register("web", "old", lease)
-		f.register("db", "old", lease, func(in *discovery.Instance) { in.NS = "shop" })
+		f.register("db", "old", lease, func(in *registry.Instance) { in.NS = "shop" })
 		f.register("web", "busy", f.lease())
 		other := f.register("db", "busy", f.keptLease())
 		f.expire()
@@ -266,7 +270,7 @@ func TestSweepDeletesARecordThatARunningAgentNoLongerWrites(t *testing.T) {
 		f.record("reused", hostrecord.Host{Lease: 1, Left: time.Now()})
 		f.register("web", "downgraded", f.keptLease())
 		f.register("web", "reused", f.keptLease())
-		f.register("web", "dead", f.keptLease(), func(in *discovery.Instance) { in.Owner = "sdk" })
+		f.register("web", "dead", f.keptLease(), func(in *registry.Instance) { in.Owner = "sdk" })
 		f.run(outdatedGrace / 2)
 		f.wantKeys(hostrecord.HostPrefix, "dead downgraded reused")
 		f.run(outdatedGrace)
@@ -281,7 +285,7 @@ func TestSweepDeletesARecordWhoseLeaseALaterProcessHasAdopted(t *testing.T) {
 		start := func(node string, h hostrecord.Host, epoch uint64, owner string) int64 {
 			h.Lease, h.Epoch = f.keptLease(), 5
 			f.record(node, h)
-			f.register("web", node, h.Lease, func(in *discovery.Instance) { in.Epoch, in.Owner = epoch, owner })
+			f.register("web", node, h.Lease, func(in *registry.Instance) { in.Epoch, in.Owner = epoch, owner })
 			return h.Lease
 		}
 		start("killed", hostrecord.Host{}, 6, "killed")

@@ -3,8 +3,8 @@ package sweep
 import (
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
 )
 
@@ -25,7 +25,7 @@ const takeoverTime = 25 * time.Second
 type spareTimes map[spare]time.Time
 
 type spare struct {
-	ref    discovery.Ref
+	ref    registry.Ref
 	labels string
 }
 
@@ -44,7 +44,7 @@ func newTakeovers(e *evidence, hosts *hostRecords, before spareTimes) *takeovers
 
 // isReplaced reports whether in has been unnecessary for takeoverTime in the lookup of some of its
 // labels. It cannot have lost its traffic before the time suspected.
-func (t *takeovers) isReplaced(in *discovery.Instance, labels []label, suspected time.Time, scope peerScope) bool {
+func (t *takeovers) isReplaced(in *registry.Instance, labels []label, suspected time.Time, scope peerScope) bool {
 	service := t.registry.Service(in.NS, in.Svc)
 	if service == nil {
 		return false
@@ -82,14 +82,14 @@ func latest(a, b time.Time) time.Time {
 }
 
 // byDataCentre reports whether the service of in has failed over.
-func (t *takeovers) byDataCentre(in *discovery.Instance) bool {
+func (t *takeovers) byDataCentre(in *registry.Instance) bool {
 	unprobed := t.registry.WithProbesOf(&catalog.Snapshot{}) // this is no lookup, and must cause no probes
 	return unprobed.Route(in.NS, in.Svc, func(*catalog.InstanceView) bool { return true }).Whole.DC != ""
 }
 
 // A replacement is the reason for which an expired instance is removed.
 type replacement struct {
-	ref    discovery.Ref
+	ref    registry.Ref
 	reason string
 	keep   *kept.Record // takes the place of the instance, if set
 }
@@ -102,9 +102,9 @@ func (s *state) findReplaced(e *evidence, owners *addressOwners) (found []replac
 		l, _ := e.view.Leases.Lookup(id)
 		heard := lastHeard(e.view, id, t.expiryOf(l))
 		for _, key := range e.view.Leases.Keys(id) {
-			kind, ref, _ := discovery.ParseKey(string(key))
+			kind, ref, _ := registry.ParseKey(string(key))
 			i := e.registry.Instance(ref.NS, ref.Svc, ref.ID)
-			if kind != discovery.KindInstance || i == nil || !i.Suspect {
+			if kind != registry.KindInstance || i == nil || !i.Suspect {
 				continue
 			}
 			h, scope := s.hosts.records[i.Instance.Node], newPeers

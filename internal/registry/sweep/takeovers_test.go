@@ -7,18 +7,18 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
 )
 
 func TestKeptInstanceEndsOnceItIsReplaced(t *testing.T) {
-	type edit = func(*discovery.Instance)
-	plain := func(*discovery.Instance) {}
-	standby := func(in *discovery.Instance) { in.Priority = 20 }
-	named := func(in *discovery.Instance) { in.Endpoints[0].Name = "sql" }
-	tagged := func(tags ...string) edit { return func(in *discovery.Instance) { in.Tags = tags } }
+	type edit = func(*registry.Instance)
+	plain := func(*registry.Instance) {}
+	standby := func(in *registry.Instance) { in.Priority = 20 }
+	named := func(in *registry.Instance) { in.Endpoints[0].Name = "sql" }
+	tagged := func(tags ...string) edit { return func(in *registry.Instance) { in.Tags = tags } }
 	for name, c := range map[string]struct {
 		old, successor edit
 		stays          bool
@@ -28,13 +28,13 @@ func TestKeptInstanceEndsOnceItIsReplaced(t *testing.T) {
 		"a worse priority":          {plain, standby, false},
 		"further tags":              {tagged("primary"), tagged("primary", "v2"), false},
 		"a further port name":       {plain, named, false},
-		"registered by the SDK":     {plain, func(in *discovery.Instance) { in.Owner = "sdk" }, false},
+		"registered by the SDK":     {plain, func(in *registry.Instance) { in.Owner = "sdk" }, false},
 		"a replica":                 {tagged("primary"), tagged("replica"), true},
 		"a standby without the tag": {tagged("primary"), standby, true},
-		"another zone":              {func(in *discovery.Instance) { in.Locality.Zone = "a" }, plain, true},
+		"another zone":              {func(in *registry.Instance) { in.Locality.Zone = "a" }, plain, true},
 		"a missing port name":       {named, plain, true},
-		"a canary":                  {plain, func(in *discovery.Instance) { in.Weight = 1 }, true},
-		"a draining one":            {plain, func(in *discovery.Instance) { in.State = discovery.StateDraining }, true},
+		"a canary":                  {plain, func(in *registry.Instance) { in.Weight = 1 }, true},
+		"a draining one":            {plain, func(in *registry.Instance) { in.State = registry.StateDraining }, true},
 	} {
 		testSilence(t, name, func(f *fixture) {
 			f.register("db", "h1", f.startAgent("h1", "db", f.lease()).Lease, c.old)
@@ -50,7 +50,7 @@ func TestKeptInstanceEndsOnceItIsReplaced(t *testing.T) {
 				f.wantKeys(keyspace.Kept, "")
 				return
 			}
-			ref := discovery.Ref{NS: "default", Svc: "db", ID: "h1"}
+			ref := registry.Ref{NS: "default", Svc: "db", ID: "h1"}
 			stored, _ := f.member.View().KV.Get([]byte(kept.Key(ref)))
 			r, err := kept.Decode(ref, stored.Value())
 			f.ok(err)
@@ -62,15 +62,15 @@ func TestKeptInstanceEndsOnceItIsReplaced(t *testing.T) {
 }
 
 func TestTakeoverTimeRestartsOnlyIfTheInstanceIsNeeded(t *testing.T) {
-	for status, want := range map[discovery.Status]string{
-		discovery.StatusPassing: "", discovery.StatusCritical: "db/h1",
+	for status, want := range map[registry.Status]string{
+		registry.StatusPassing: "", registry.StatusCritical: "db/h1",
 	} {
 		testSilence(t, fmt.Sprint(status), func(f *fixture) {
 			f.startAgent("h1", "db", f.lease())
 			f.expire()
 			f.startAgent("h2", "db", f.keptLease())
-			successor := discovery.Ref{NS: "default", Svc: "db", ID: "h2"}
-			for _, health := range []discovery.Health{{Status: status}, {Status: discovery.StatusPassing}} {
+			successor := registry.Ref{NS: "default", Svc: "db", ID: "h2"}
+			for _, health := range []registry.Health{{Status: status}, {Status: registry.StatusPassing}} {
 				f.run(takeoverTime / 3)
 				f.done(f.client.Put(f.Context(), successor.HealthKey(), health.Encode()))
 			}
@@ -118,7 +118,7 @@ func TestEarlierInstancesReplaceThoseOfStoppedAgents(t *testing.T) {
 					h := f.host(node)
 					h.Stopped = time.Now()
 					f.record(node, h)
-					f.register("web", node, h.Lease, func(in *discovery.Instance) { in.Tags = c.tags })
+					f.register("web", node, h.Lease, func(in *registry.Instance) { in.Tags = c.tags })
 				}
 			})
 			for _, node := range others {

@@ -12,14 +12,14 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // sweptPrefixes lists the only prefixes under which a keyChange may write.
 var sweptPrefixes = []string{
-	hostrecord.HostPrefix, hostrecord.AddressPrefix, hostrecord.VanishedPrefix, discovery.SuspectMark, keyspace.Kept,
+	hostrecord.HostPrefix, hostrecord.AddressPrefix, hostrecord.VanishedPrefix, registry.SuspectMark, keyspace.Kept,
 	hostrecord.DrainPrefix,
 }
 

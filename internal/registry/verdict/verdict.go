@@ -5,8 +5,8 @@ package verdict
 import (
 	"iter"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A Condition is the part that an instance plays in the verdict.
@@ -25,15 +25,15 @@ const (
 )
 
 // ConditionOf classifies an instance by its effective status and its override, which may be nil.
-func ConditionOf(status discovery.Status, override *discovery.Override) Condition {
+func ConditionOf(status registry.Status, override *registry.Override) Condition {
 	switch {
-	case status == discovery.StatusPassing:
+	case status == registry.StatusPassing:
 		return Passing
-	case status == discovery.StatusWarning:
+	case status == registry.StatusWarning:
 		return Warning
-	case status == discovery.StatusSuspect:
+	case status == registry.StatusSuspect:
 		return Unconfirmed
-	case status == discovery.StatusCritical, status == discovery.StatusUnknown:
+	case status == registry.StatusCritical, status == registry.StatusUnknown:
 		return Failing
 	case override != nil && override.Admin != "":
 		return Drained
@@ -142,10 +142,10 @@ func Of(v *catalog.ServiceView) Verdict {
 }
 
 // OfRecords is like [Of], for the stored records of one service.
-func OfRecords(records []discovery.Record, minHealthy uint32) Verdict {
+func OfRecords(records []registry.Record, minHealthy uint32) Verdict {
 	instances := func(yield func(Condition, []string) bool) {
 		for _, r := range records {
-			status := discovery.Effective(&r.Instance, r.Health, r.Override, r.Suspect)
+			status := registry.Effective(&r.Instance, r.Health, r.Override, r.Suspect)
 			if !yield(ConditionOf(status, r.Override), r.Instance.Tags) {
 				return
 			}

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
 )
 
@@ -19,7 +19,7 @@ func TestTheAgentNeverGivesUpRegistering(t *testing.T) {
 	c := startCluster(t, 1, "--auth-token-ttl=2")
 	h := newHost(t, c.Endpoints(), "h", enableAuth(t, c)+"lease-ttl: 3s", service("web", "10.0.0.1"))
 	h.awaitAddresses("web", "10.0.0.1")
-	key := discovery.Ref{NS: "default", Svc: "web", ID: "h-web"}.InstanceKey()
+	key := registry.Ref{NS: "default", Svc: "web", ID: "h-web"}.InstanceKey()
 	back := func() {
 		t.Helper()
 		eventually(t, "the stored instance", key, func() string { return ctl(t, c, "get --keys-only "+key) })

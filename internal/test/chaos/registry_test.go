@@ -16,8 +16,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 )
@@ -61,8 +61,10 @@ func (a *agent) state() state {
 	return state{a.mu.well, a.mu.dead, a.mu.turn}
 }
 
-func (a *agent) instance(k int) discovery.Ref {
-	return discovery.Ref{NS: discovery.DefaultNamespace, Svc: fmt.Sprintf("svc-%d", k), ID: fmt.Sprintf("%s-%d", a.name, k)}
+func (a *agent) instance(k int) registry.Ref {
+	return registry.Ref{
+		NS: registry.DefaultNamespace, Svc: fmt.Sprintf("svc-%d", k), ID: fmt.Sprintf("%s-%d", a.name, k),
+	}
 }
 
 type registryRun struct {
@@ -200,7 +202,7 @@ func (r *registryRun) known(a *agent) error {
 		for k := range r.services {
 			ref := a.instance(k)
 			i := snap.Instance(ref.NS, ref.Svc, ref.ID)
-			if i == nil || i.Status != discovery.StatusPassing || i.Lease == before {
+			if i == nil || i.Status != registry.StatusPassing || i.Lease == before {
 				return fmt.Errorf("copy %d has %s as %+v", n, ref, i)
 			}
 			rev = max(rev, i.Rev)
@@ -263,7 +265,7 @@ func (r *registryRun) queryDNS(rng *rand.Rand, stop chan struct{}) {
 	}
 }
 
-func (r *registryRun) suspect(ref discovery.Ref) bool {
+func (r *registryRun) suspect(ref registry.Ref) bool {
 	for _, c := range r.copies {
 		if i := c.Snapshot().Instance(ref.NS, ref.Svc, ref.ID); i != nil && i.Suspect {
 			return true
@@ -341,7 +343,7 @@ func (r *registryRun) loseHalf() {
 		if i == nil {
 			r.fail("instances were removed instead of marked suspect when half of the agents died")
 		}
-		return i != nil && i.Status == discovery.StatusSuspect
+		return i != nil && i.Status == registry.StatusSuspect
 	}))
 	r.await("the suspect instances are removed", each(func(i *catalog.InstanceView) bool { return i == nil }))
 	if took := time.Since(killed); took < suspectTime {
@@ -360,7 +362,7 @@ func (r *registryRun) compare() {
 		if !ok {
 			return errors.New("the last client isn't the SDK's")
 		}
-		records, rev, err := discovery.NewRegistry(discovery.RegistryConfig{Store: client}).List(r.ctx, "", "")
+		records, rev, err := registry.New(registry.Config{Store: client}).List(r.ctx, "", "")
 		if err != nil {
 			return err
 		}

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
@@ -167,17 +167,17 @@ func cycleLock(session *sdk.Session) ageingStep {
 }
 
 func (c *smallCluster) cycleInstances(session *sdk.Session) ageingStep {
-	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: c.client})
+	reg := registry.New(registry.Config{Store: c.client})
 	return func(ctx context.Context, n int64) error {
-		ref := discovery.Ref{NS: "default", Svc: "batch", ID: fmt.Sprint("job-", n)}
-		instance := discovery.Instance{
+		ref := registry.Ref{NS: "default", Svc: "batch", ID: fmt.Sprint("job-", n)}
+		instance := registry.Instance{
 			NS: ref.NS, Svc: ref.Svc, ID: ref.ID,
-			Endpoints: []discovery.Endpoint{{Name: "http", Addr: "10.0.0.100", Port: 8080}},
+			Endpoints: []registry.Endpoint{{Name: "http", Addr: "10.0.0.100", Port: 8080}},
 		}
 
-		if err := registry.Register(ctx, session.Lease(), discovery.Registration{Instance: instance}); err != nil {
+		if err := reg.Register(ctx, session.Lease(), registry.Registration{Instance: instance}); err != nil {
 			return err
 		}
-		return registry.Deregister(ctx, session.Lease(), ref)
+		return reg.Deregister(ctx, session.Lease(), ref)
 	}
 }

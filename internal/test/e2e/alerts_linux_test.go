@@ -24,7 +24,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
@@ -222,9 +222,13 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 		c := startStableCluster(t, 1)
 		watch(c.Members...)
 		client := connect(t, c.Endpoints()...)
-		for svc, status := range map[string]discovery.Status{"web": discovery.StatusCritical, "mail": discovery.StatusWarning} {
-			in := discovery.Instance{NS: "default", Svc: svc, ID: "a", Endpoints: []discovery.Endpoint{{Addr: "127.0.0.1", Port: 80}}}
-			health := discovery.Health{Status: status}
+		for svc, status := range map[string]registry.Status{
+			"web": registry.StatusCritical, "mail": registry.StatusWarning,
+		} {
+			in := registry.Instance{
+				NS: "default", Svc: svc, ID: "a", Endpoints: []registry.Endpoint{{Addr: "127.0.0.1", Port: 80}},
+			}
+			health := registry.Health{Status: status}
 			put(t, client, in.Ref().InstanceKey(), string(in.Encode()))
 			put(t, client, in.Ref().HealthKey(), string(health.Encode()))
 		}
@@ -234,11 +238,11 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 		c := startStableCluster(t, 1)
 		watch(c.Members...)
 		client := connect(t, c.Endpoints()...)
-		in := discovery.Instance{NS: "default", Svc: "web", ID: "a"}
-		in.Endpoints = []discovery.Endpoint{{Addr: "127.0.0.1", Port: 80}}
+		in := registry.Instance{NS: "default", Svc: "web", ID: "a"}
+		in.Endpoints = []registry.Endpoint{{Addr: "127.0.0.1", Port: 80}}
 		put(t, client, in.Ref().InstanceKey(), string(in.Encode()))
-		for _, status := range slices.Repeat([]discovery.Status{discovery.StatusCritical, discovery.StatusPassing}, 4) {
-			put(t, client, in.Ref().HealthKey(), string((&discovery.Health{Status: status}).Encode()))
+		for _, status := range slices.Repeat([]registry.Status{registry.StatusCritical, registry.StatusPassing}, 4) {
+			put(t, client, in.Ref().HealthKey(), string((&registry.Health{Status: status}).Encode()))
 			<-time.After(time.Minute / ruleSpeedup)
 		}
 		return []string{"MusterServiceUnstable"}

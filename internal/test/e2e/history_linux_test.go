@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/history"
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
@@ -35,10 +35,10 @@ func expectOnce(t *testing.T, output string, patterns ...string) {
 const curlWithCA = "curl -fsS --cacert .config/muster/profiles/default/ca.crt "
 
 // setPayHealth registers an instance of the service pay with the given status.
-func setPayHealth(p *cluster.Production, status discovery.Status) {
-	in := discovery.Instance{NS: "default", Svc: "pay", ID: "a"}
-	in.Endpoints = []discovery.Endpoint{{Addr: "10.0.0.9", Port: 80}}
-	p.Ctl("put", in.Ref().HealthKey(), string((&discovery.Health{Status: status, Reason: "no database"}).Encode()))
+func setPayHealth(p *cluster.Production, status registry.Status) {
+	in := registry.Instance{NS: "default", Svc: "pay", ID: "a"}
+	in.Endpoints = []registry.Endpoint{{Addr: "10.0.0.9", Port: 80}}
+	p.Ctl("put", in.Ref().HealthKey(), string((&registry.Health{Status: status, Reason: "no database"}).Encode()))
 	p.Ctl("put", in.Ref().InstanceKey(), string(in.Encode()))
 }
 
@@ -48,10 +48,10 @@ func TestHistoryExplainsANight(t *testing.T) {
 		laptop, m3 := p.Host("laptop"), p.Host("m3")
 		query := "muster ctl history -w json --since " + time.Now().UTC().Format(time.RFC3339Nano)
 		for count := 1; count <= 2; count++ {
-			setPayHealth(p, discovery.StatusCritical)
+			setPayHealth(p, registry.StatusCritical)
 			laptop.Await(fmt.Sprintf(`%s --service pay | jq -se '.[0] | .state == "ongoing" and .count >= %d'`, query,
 				count))
-			setPayHealth(p, discovery.StatusPassing)
+			setPayHealth(p, registry.StatusPassing)
 			laptop.Await(query + ` --service pay | jq -se '.[0].state == "ended"'`)
 		}
 		p.Host("h2").Stop()
@@ -116,7 +116,7 @@ func TestOutageIsNamedToThoseWhoMayReadIt(t *testing.T) {
 			muster ctl user grant-role prometheus prometheus
 			muster ctl user add carol:secret
 			muster ctl service set pay --meta team=shop`)
-		setPayHealth(p, discovery.StatusCritical)
+		setPayHealth(p, registry.StatusCritical)
 
 		scrape := curlWithCA + p.Host("m1").URL() + "/metrics"
 		named := scrape + ` -u prometheus:secret | grep '^muster_service_down{.*"pay",team="shop"} 1'`

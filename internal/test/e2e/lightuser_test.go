@@ -20,8 +20,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/load/h2load"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/internal/testutil/speed"
@@ -199,10 +199,11 @@ func lightOperations(t *testing.T, addr string) []lightOperation {
 	session := must[*sdk.Session](t)(sdk.NewSession(t.Context(), cl, sdk.WithTTL(time.Minute)))
 	t.Cleanup(func() { _ = session.Close(context.WithoutCancel(t.Context())) })
 	mutex := lock.NewMutex(session, "/light/lock")
-	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: cl})
+	reg := registry.New(registry.Config{Store: cl})
 	register := func(ctx context.Context, id string) error {
-		return registry.Register(ctx, session.Lease(), discovery.Registration{Instance: discovery.Instance{
-			NS: "default", Svc: "web", ID: id, Node: "host", Endpoints: []discovery.Endpoint{{Addr: "127.0.0.1", Port: 80}},
+		return reg.Register(ctx, session.Lease(), registry.Registration{Instance: registry.Instance{
+			NS: "default", Svc: "web", ID: id, Node: "host",
+			Endpoints: []registry.Endpoint{{Addr: "127.0.0.1", Port: 80}},
 		}})
 	}
 	if err := register(t.Context(), "checked"); err != nil {
@@ -231,8 +232,9 @@ func lightOperations(t *testing.T, addr string) []lightOperation {
 			return register(ctx, fmt.Sprint("i", registered))
 		}},
 		{"health change", often, func(ctx context.Context, n int) error {
-			status := []discovery.Status{discovery.StatusCritical, discovery.StatusPassing}[n%2]
-			return registry.SetHealth(ctx, session.Lease(), map[discovery.Ref]discovery.Health{{NS: "default", Svc: "web", ID: "checked"}: {Status: status}})
+			status := []registry.Status{registry.StatusCritical, registry.StatusPassing}[n%2]
+			return reg.SetHealth(ctx, session.Lease(),
+				map[registry.Ref]registry.Health{{NS: "default", Svc: "web", ID: "checked"}: {Status: status}})
 		}},
 		{"renewal", often, func(ctx context.Context, _ int) error {
 			_, err := cl.KeepAliveOnce(ctx, session.Lease())

@@ -7,10 +7,10 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/recipes/config"
 	"github.com/musterhq/muster/sdk"
@@ -87,7 +87,7 @@ func (s *secureSite) openDrainedSidecar(cl *clientv3.Client, rev int64) {
 	}
 
 	kv = get(s.T, cl, sidecarKey, clientv3.WithRev(rev)).Kvs[0]
-	in, err := discovery.DecodeInstance(discovery.Ref{NS: "default", Svc: "shop", ID: "b"}, kv.Value)
+	in, err := registry.DecodeInstance(registry.Ref{NS: "default", Svc: "shop", ID: "b"}, kv.Value)
 	if err != nil || in.DNSTTLHint != 1 {
 		s.Errorf("the sidecar's instance: got %+v, %v", in, err)
 	}

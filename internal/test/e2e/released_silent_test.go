@@ -12,10 +12,10 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/keyspace/suspicion"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
@@ -72,7 +72,7 @@ func (s *secureSite) recordReplacement(cl *clientv3.Client) {
 
 // hasReplacement reports whether the records of h6 and its kept instance show that db has recovered.
 func (s *secureSite) hasReplacement(cl *clientv3.Client) bool {
-	ref := discovery.Ref{NS: "default", Svc: "db", ID: "h6-db"}
+	ref := registry.Ref{NS: "default", Svc: "db", ID: "h6-db"}
 	record := must[*kept.Record](s.T)(kept.Decode(ref, get(s.T, cl, kept.Key(ref)).Kvs[0].Value))
 	stored := get(s.T, cl, hostrecord.HostKey("h6")).Kvs[0]
 	host := must[hostrecord.Host](s.T)(hostrecord.Decode[hostrecord.Host](stored.Value))

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/balance"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
@@ -34,12 +34,12 @@ func TestProgramsStartWithoutAQuorum(t *testing.T) {
 	defer web.Close()
 	c := open()
 	lease := must[sdk.Lease](t)(c.Grant(ctx, time.Hour))
-	endpoint := discovery.Endpoint{
+	endpoint := registry.Endpoint{
 		Name: "http", Addr: "127.0.0.1",
 		Port: uint32(web.Listener.Addr().(*net.TCPAddr).Port),
 	}
-	err := discovery.NewRegistry(discovery.RegistryConfig{Store: c}).Register(ctx, lease.ID, discovery.Registration{
-		Instance: discovery.Instance{Svc: "web", ID: "a", Owner: "test", Endpoints: []discovery.Endpoint{endpoint}},
+	err := registry.New(registry.Config{Store: c}).Register(ctx, lease.ID, registry.Registration{
+		Instance: registry.Instance{Svc: "web", ID: "a", Owner: "test", Endpoints: []registry.Endpoint{endpoint}},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -26,8 +26,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/core/access"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func init() {
@@ -145,7 +145,9 @@ func startStalledGRPC(t *testing.T, waits bool) stalledTarget {
 		add(call)
 	}
 	for i := range 10 { // only members serve this call
-		in := discovery.Instance{NS: "default", Svc: "big", ID: fmt.Sprint("i", i), Worker: true, Version: strings.Repeat("v", 500_000)}
+		in := registry.Instance{
+			NS: "default", Svc: "big", ID: fmt.Sprint("i", i), Worker: true, Version: strings.Repeat("v", 500_000),
+		}
 		root.must(t, "etcdserverpb.KV/Put", &pb.PutRequest{Key: []byte(in.Ref().InstanceKey()), Value: in.Encode()})
 	}
 	add(largeCall{method: "musterpb.Registry/Follow", request: followRequest("default", "big")})

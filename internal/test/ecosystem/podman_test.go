@@ -14,7 +14,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
@@ -60,8 +60,9 @@ func TestLostContainerEventsLeaveNoStaleInstances(t *testing.T) {
 
 	// An operator drains an instance. The agent is killed, misses changes, and restarts while the
 	// container engine is down.
-	drained := discovery.Ref{NS: "default", Svc: "s1", ID: "h1-c0-s1"}
-	if _, err := discovery.SetOverride(t.Context(), h.client, drained, discovery.Override{Admin: discovery.AdminDrain}, time.Hour); err != nil {
+	drained := registry.Ref{NS: "default", Svc: "s1", ID: "h1-c0-s1"}
+	if _, err := registry.SetOverride(t.Context(), h.client, drained,
+		registry.Override{Admin: registry.AdminDrain}, time.Hour); err != nil {
 		t.Fatal(err)
 	}
 	services[0][0] = "s1:20001 DRAINING"

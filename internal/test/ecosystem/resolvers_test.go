@@ -14,7 +14,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
@@ -153,11 +153,14 @@ func startRegistry(t *testing.T, flags ...string) (register func(svc, id, ip str
 	t.Helper()
 	port = freePort(t)
 	members := mustertest.Start(t, 1, append(flags, "--dns-listen", "127.0.0.1:"+port)...)
-	r := discovery.NewRegistry(discovery.RegistryConfig{Store: members.Client()})
+	r := registry.New(registry.Config{Store: members.Client()})
 	register = func(svc, id, ip string) {
 		t.Helper()
-		in := discovery.Instance{NS: discovery.DefaultNamespace, Svc: svc, ID: id, Endpoints: []discovery.Endpoint{{Name: "http", Addr: ip, Port: 80}}}
-		if err := r.Register(t.Context(), 0, discovery.Registration{Instance: in}); err != nil {
+		in := registry.Instance{
+			NS: registry.DefaultNamespace, Svc: svc, ID: id,
+			Endpoints: []registry.Endpoint{{Name: "http", Addr: ip, Port: 80}},
+		}
+		if err := r.Register(t.Context(), 0, registry.Registration{Instance: in}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -244,8 +247,8 @@ func TestCoreDNSForwardsToMember(t *testing.T) {
 func TestTheGuidesResolversKeepAShortTTL(t *testing.T) {
 	port := freePort(t)
 	members := mustertest.Start(t, 1, "--dns-listen", "127.0.0.1:"+port)
-	in := discovery.Instance{NS: discovery.DefaultNamespace, Svc: "web", ID: "a", DNSTTLHint: 1}
-	in.Endpoints = []discovery.Endpoint{{Addr: "10.0.0.1", Port: 80}}
+	in := registry.Instance{NS: registry.DefaultNamespace, Svc: "web", ID: "a", DNSTTLHint: 1}
+	in.Endpoints = []registry.Endpoint{{Addr: "10.0.0.1", Port: 80}}
 	if _, err := members.Client().Put(t.Context(), in.Ref().InstanceKey(), in.Encode()); err != nil {
 		t.Fatal(err)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk"
@@ -78,14 +79,14 @@ func (h *sourceHost) reports(text string) {
 func (h *sourceHost) awaitInstances(want ...string) {
 	h.t.Helper()
 	h.await(fmt.Sprint(slices.Sorted(slices.Values(want)), nil), func() string {
-		records, _, err := discovery.NewRegistry(discovery.RegistryConfig{Store: h.client, Workers: true}).List(h.t.Context(), "", "")
+		records, _, err := registry.New(registry.Config{Store: h.client, Workers: true}).List(h.t.Context(), "", "")
 		var got []string
 		for _, r := range records {
 			name := r.Ref.Svc
 			for _, e := range r.Instance.Endpoints {
 				name += fmt.Sprint(":", e.Port)
 			}
-			got = append(got, name+" "+discovery.Effective(&r.Instance, r.Health, r.Override, false).String())
+			got = append(got, name+" "+registry.Effective(&r.Instance, r.Health, r.Override, false).String())
 		}
 		slices.Sort(got)
 		return fmt.Sprint(got, err)

@@ -17,8 +17,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/balance"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -290,7 +290,7 @@ func (w *world) readBalancer(b *balance.Balancer, q query) answer {
 	if err != nil {
 		return answer{err: err}
 	}
-	stale := b.Staleness(balance.Target{NS: discovery.DefaultNamespace, Service: q.service, Port: "http", DC: q.dc}) > 0
+	stale := b.Staleness(balance.Target{NS: registry.DefaultNamespace, Service: q.service, Port: "http", DC: q.dc}) > 0
 	reached := destinations{}
 	transport := b.Transport(reached)
 	for range requests {

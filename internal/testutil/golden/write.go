@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -68,11 +68,11 @@ func keyOf(verb, name string) string {
 	case strings.HasPrefix(name, "/"):
 		return name
 	case verb == "key":
-		return discovery.Prefix + name
+		return registry.Prefix + name
 	}
 	service, id, _ := strings.Cut(name, "/")
 	svc, ns, _ := strings.Cut(service, ".")
-	return discovery.Prefix + strings.TrimSuffix(verb+"/"+cmp.Or(ns, discovery.DefaultNamespace)+"/"+svc+"/"+id, "/")
+	return registry.Prefix + strings.TrimSuffix(verb+"/"+cmp.Or(ns, registry.DefaultNamespace)+"/"+svc+"/"+id, "/")
 }
 
 func valueOf(verb, value string) (data []byte, lease int64, err error) {

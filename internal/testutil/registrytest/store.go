@@ -19,8 +19,8 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/musterhq/muster/core/spec"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -222,6 +222,6 @@ func toKV(kv *mvccpb.KeyValue) sdk.KV {
 }
 
 // Registered returns the key and value of an instance's registry record.
-func Registered(in discovery.Instance) (key string, value []byte) {
+func Registered(in registry.Instance) (key string, value []byte) {
 	return in.Ref().InstanceKey(), in.Encode()
 }

@@ -6,18 +6,18 @@ import (
 	"context"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // Service returns the registry service that the target of an alias check refers to. The ID field of
 // the result is empty.
-func Service(target string) discovery.Ref {
+func Service(target string) registry.Ref {
 	name, _, _ := strings.Cut(strings.ToLower(target), "/")
-	ns, svc, err := discovery.ParseService(name)
+	ns, svc, err := registry.ParseService(name)
 	if err != nil {
-		ns, svc = discovery.DefaultNamespace, discovery.Label(name)
+		ns, svc = registry.DefaultNamespace, registry.Label(name)
 	}
-	return discovery.Ref{NS: ns, Svc: svc}
+	return registry.Ref{NS: ns, Svc: svc}
 }
 
 // Permit checks that the caller in ctx may read the service that an alias check targets. It returns

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/registrar"
 )
 
@@ -38,7 +38,7 @@ func (s Service) setEndpoints(out *registrar.ServiceConfig) error {
 		} else if p.Default {
 			given.DefaultPort = portName(p.Name)
 		}
-		out.Ports[portName(p.Name)] = registrar.Port{Number: uint32(p.Port), Proto: discovery.DefaultProto}
+		out.Ports[portName(p.Name)] = registrar.Port{Number: uint32(p.Port), Proto: registry.DefaultProto}
 	}
 	if given.DefaultPort != "" {
 		given.Ports = ports
@@ -66,7 +66,7 @@ func portName(given string) string {
 	if plainName.MatchString(given) { // Label would also replace words such as "query"
 		return given
 	}
-	return discovery.Label(given)
+	return registry.Label(given)
 }
 
 // SplitAddress returns the host and the port that an address such as "http://10.0.0.7" or "db:5432"
@@ -96,6 +96,6 @@ func SplitAddress(address string) (host, port string, err error) {
 
 // isHost reports whether the registry accepts an address.
 func isHost(address string) bool {
-	like := discovery.Instance{ID: "a", NS: "a", Svc: "a", Worker: true, Addr: address, Consul: "{}"}
-	return address != "" && like.Validate(discovery.Naming{}) == nil
+	like := registry.Instance{ID: "a", NS: "a", Svc: "a", Worker: true, Addr: address, Consul: "{}"}
+	return address != "" && like.Validate(registry.Naming{}) == nil
 }

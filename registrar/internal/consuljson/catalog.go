@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"strings"
 
-	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 )
 
 // CatalogRegistration is the body of a request to /v1/catalog/register.

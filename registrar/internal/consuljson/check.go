@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/redact"
-	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/registrar"
 )
@@ -80,10 +80,10 @@ func (c Check) config(serviceID string) (registrar.CheckConfig, error) {
 		out.Exec, timeout = &args, 30*time.Second
 	}
 	if c.TTL > 0 {
-		out.TTL = max(out.TTL, discovery.MinCheckInterval)
+		out.TTL = max(out.TTL, registry.MinCheckInterval)
 	}
 	if c.TTL == 0 && c.AliasService == "" {
-		out.Interval = max(time.Second, cmp.Or(time.Duration(c.Interval), discovery.DefaultCheckInterval))
+		out.Interval = max(time.Second, cmp.Or(time.Duration(c.Interval), registry.DefaultCheckInterval))
 		out.Timeout = cmp.Or(time.Duration(c.Timeout), timeout)
 		out.Rise, out.Fall = max(1, int(c.SuccessBeforePassing)), max(1, int(c.FailuresBeforeCritical))
 		out.Consul.WarnAfter = int(c.FailuresBeforeWarning)
@@ -101,7 +101,7 @@ func (c Check) config(serviceID string) (registrar.CheckConfig, error) {
 	scheme, _, _ := strings.Cut(strings.ToLower(c.HTTP), ":")
 	mayRedirect := scheme == "http" && (c.TLSSkipVerify || c.TLSServerName != "") // to https
 	if scheme == "https" || mayRedirect || c.GRPC != "" && c.GRPCUseTLS || c.TCP != "" && c.TCPUseTLS {
-		out.TLS = &discovery.CheckTLS{ServerName: c.TLSServerName, SkipVerify: c.TLSSkipVerify}
+		out.TLS = &registry.CheckTLS{ServerName: c.TLSServerName, SkipVerify: c.TLSSkipVerify}
 	}
 	return out, nil
 }

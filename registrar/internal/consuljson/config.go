@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/files/textfile"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 )
 
 // A ConfigFile is a file of Consul's configuration directory, split into its two kinds of content.

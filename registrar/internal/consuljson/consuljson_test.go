@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/registrar"
 )
 
@@ -23,11 +23,12 @@ func TestAFileKeepsConsulsMeaning(t *testing.T) {
 	want := []registrar.ServiceConfig{{
 		Foreign: true, Name: "Web_1", ID: "h:web:80", Ports: map[string]registrar.Port{"": {Number: 80, Proto: "tcp"}}, Tags: []string{"v2"},
 		Meta: map[string]string{"Snake_Key": "x"}, TaggedAddrs: map[string]string{"wan": "192.0.2.1", "wan:port": "81"},
-		Weight: 5, Zero: discovery.Zeros{WarnWeight: true}, DeregisterAfter: time.Minute,
+		Weight: 5, Zero: registry.Zeros{WarnWeight: true}, DeregisterAfter: time.Minute,
 		Consul: &consuldef.Service{NoAddress: true, EmptyTags: []int{1}, TagOverride: true},
 		Checks: []registrar.CheckConfig{
 			{
-				ID: "1", HTTP: "https://localhost/up", Headers: &map[string]string{"X_a": "1, 2"}, TLS: &discovery.CheckTLS{SkipVerify: true},
+				ID: "1", HTTP: "https://localhost/up", Headers: &map[string]string{"X_a": "1, 2"},
+				TLS:       &registry.CheckTLS{SkipVerify: true},
 				Redirects: true, Interval: 2 * time.Second, Timeout: 10 * time.Second, Rise: 1, Fall: 3, Consul: &consuldef.Check{Type: "http"},
 			},
 			{ID: "2", TTL: 15 * time.Second, Initial: "passing", Rise: 1, Fall: 1, Consul: &consuldef.Check{Type: "ttl", DeregisterAfter: time.Minute}},

@@ -9,7 +9,7 @@ import (
 	"strconv"
 
 	"github.com/musterhq/muster/internal/base/redact"
-	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/registrar"
 )
 

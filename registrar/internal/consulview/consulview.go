@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // View is the registry of one data centre.
@@ -52,7 +52,7 @@ func In(snap *catalog.Snapshot, dc string) (v View, err error) {
 
 // Name converts a Consul service name to the name under which the registry stores the service.
 func Name(ns, name string) catalog.ServiceName {
-	return catalog.ServiceName{NS: ns, Name: discovery.Label(name)}
+	return catalog.ServiceName{NS: ns, Name: registry.Label(name)}
 }
 
 // Instances returns the instances of the service s, or nil if s is nil. As in Consul, the result

@@ -9,9 +9,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 )
@@ -96,14 +96,16 @@ func (e *Entry) Status() string {
 }
 
 // ParseStatus reads a check's status.
-func ParseStatus(s string) (discovery.Status, bool) {
-	status, ok := map[string]discovery.Status{Passing: discovery.StatusPassing, Warning: discovery.StatusWarning, Critical: discovery.StatusCritical}[s]
+func ParseStatus(s string) (registry.Status, bool) {
+	status, ok := map[string]registry.Status{
+		Passing: registry.StatusPassing, Warning: registry.StatusWarning, Critical: registry.StatusCritical,
+	}[s]
 	return status, ok
 }
 
-func statusName(s discovery.Status) string {
+func statusName(s registry.Status) string {
 	switch {
-	case s == discovery.StatusWarning:
+	case s == registry.StatusWarning:
 		return Warning
 	case s.Serving():
 		return Passing
@@ -118,7 +120,7 @@ func NodeID(name string) string {
 }
 
 // ServiceID returns the ID by which Consul clients identify an instance.
-func ServiceID(in *discovery.Instance) string { return cmp.Or(in.OriginalID, in.ID) }
+func ServiceID(in *registry.Instance) string { return cmp.Or(in.OriginalID, in.ID) }
 
 // Entry translates an instance.
 func (v View) Entry(i *catalog.InstanceView) Entry {
@@ -138,21 +140,21 @@ func (v View) Entry(i *catalog.InstanceView) Entry {
 	}
 	// The Fabio load balancer skips an instance that has no service-level check.
 	if len(e.Checks) == 1 && i.Serving && !consulnode.IsExternal(in) {
-		e.Checks = append(e.Checks, e.Check(consuljson.DefaultCheck, discovery.StatusPassing, ""))
+		e.Checks = append(e.Checks, e.Check(consuljson.DefaultCheck, registry.StatusPassing, ""))
 	}
 	v.addNodeChecks(&e, i)
 	if !i.Serving && e.Status() != Critical {
 		output := "the instance takes no traffic"
 		switch {
 		case v.Redacted || !i.Status.Serving():
-		case i.Status != discovery.StatusSuspect:
+		case i.Status != registry.StatusSuspect:
 			output += ", because it is a standby"
 		case i.Suspect:
 			output += ", because its host has gone silent"
 		default:
 			output += ", because a check has timed out"
 		}
-		e.Checks = append(e.Checks, e.Check("_ready", discovery.StatusCritical, output))
+		e.Checks = append(e.Checks, e.Check("_ready", registry.StatusCritical, output))
 	}
 	return e
 }
@@ -166,10 +168,10 @@ func serviceOf(i *catalog.InstanceView) Service {
 	if s.Meta == nil {
 		s.Meta = map[string]string{}
 	}
-	if in.NS != discovery.DefaultNamespace {
+	if in.NS != registry.DefaultNamespace {
 		s.Namespace = in.NS
 	}
-	var first *discovery.Endpoint
+	var first *registry.Endpoint
 	for k, e := range in.Endpoints {
 		if k == 0 {
 			first, s.Address, s.Port = &e, e.Addr, int(e.Port)
@@ -178,7 +180,9 @@ func serviceOf(i *catalog.InstanceView) Service {
 			s.Ports = append(s.Ports, Port{e.Name, int(e.Port), k == 0})
 		}
 	}
-	s.Weights = Weights{int(in.WeightAt(first, discovery.StatusPassing)), int(in.WeightAt(first, discovery.StatusWarning))}
+	s.Weights = Weights{
+		int(in.WeightAt(first, registry.StatusPassing)), int(in.WeightAt(first, registry.StatusWarning)),
+	}
 	if i.Override != nil && i.Override.Weight != 0 {
 		s.Weights = Weights{int(i.Override.Weight), int(i.Override.Weight)}
 	}
@@ -200,7 +204,7 @@ func serviceOf(i *catalog.InstanceView) Service {
 
 // Drained reports whether an instance was taken out of traffic on purpose.
 func Drained(i *catalog.InstanceView) bool {
-	return i.Status == discovery.StatusDraining || i.Status == discovery.StatusMaintenance
+	return i.Status == registry.StatusDraining || i.Status == registry.StatusMaintenance
 }
 
 const keptInTraffic = "critical, but kept in traffic by the service's policy or an operator"
@@ -210,7 +214,7 @@ func (e *Entry) addChecks(i *catalog.InstanceView, given consuldef.Service) {
 	if h := i.Health; h != nil {
 		checks := h.Checks
 		if len(checks) == 0 {
-			checks = map[string]discovery.Status{consuljson.DefaultCheck: h.Status}
+			checks = map[string]registry.Status{consuljson.DefaultCheck: h.Status}
 		}
 		for _, id := range slices.Sorted(maps.Keys(checks)) {
 			c := e.Defined(given, id, checks[id], h.Reports[id])
@@ -245,7 +249,7 @@ func (e *Entry) addChecks(i *catalog.InstanceView, given consuldef.Service) {
 
 // Check builds a Check for the entry's service. The argument id is the check's ID as it is stored
 // in the registry.
-func (e *Entry) Check(id string, status discovery.Status, output string) Check {
+func (e *Entry) Check(id string, status registry.Status, output string) Check {
 	s := &e.Service
 	return Check{
 		Node: e.Node.Node, CheckID: consuljson.CheckID(s.ID, oneLine(id)), Name: "Service '" + s.Service + "' check", Status: statusName(status), Output: output,
@@ -255,7 +259,7 @@ func (e *Entry) Check(id string, status discovery.Status, output string) Check {
 
 // Maintenance returns the check by which clients recognise a drained instance.
 func (e *Entry) Maintenance(reason string) Check {
-	c := e.Check("", discovery.StatusCritical, "")
+	c := e.Check("", registry.StatusCritical, "")
 	c.CheckID, c.Name, c.Type, c.Notes = "_service_maintenance:"+c.ServiceID, "Service Maintenance Mode", "maintenance", cmp.Or(reason, "drained")
 	return c
 }

@@ -6,10 +6,10 @@ import (
 	"net/netip"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 )
 
@@ -74,7 +74,7 @@ func (s *Service) tagAddress() {
 
 // Local translates an instance for the agent routes, which show no defaults of the registry or the
 // host. The entry has no checks.
-func Local(in discovery.Instance) (Entry, consuldef.Service) {
+func Local(in registry.Instance) (Entry, consuldef.Service) {
 	given, _ := consuldef.Decode(in.Consul)
 	if given.NoTagged {
 		in.TaggedAddrs = nil
@@ -90,7 +90,7 @@ func Local(in discovery.Instance) (Entry, consuldef.Service) {
 }
 
 // Defined is like [Entry.Check], but adds what the check's definition says.
-func (e *Entry) Defined(given consuldef.Service, id string, status discovery.Status, output string) Check {
+func (e *Entry) Defined(given consuldef.Service, id string, status registry.Status, output string) Check {
 	c, d := e.Check(id, status, output), given.Checks[id]
 	// Clients apply these IDs to other services too, so a service must not be able to use them.
 	if d.ID == "serfHealth" || d.ID == "_node_maintenance" || strings.HasPrefix(d.ID, "_service_maintenance") {

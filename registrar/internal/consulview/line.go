@@ -5,8 +5,8 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // SingleLine returns a version of i whose names, addresses and tags have no line breaks or other
@@ -42,10 +42,12 @@ func SingleLine(i *catalog.InstanceView) *catalog.InstanceView {
 	return &clean
 }
 
-func isSingleLine(in *discovery.Instance) bool {
+func isSingleLine(in *registry.Instance) bool {
 	fields := []string{in.OriginalName, in.OriginalID, in.Node, in.Version, in.Addr, in.Locality.Region, in.Locality.Zone, in.Locality.Host}
 	if slices.ContainsFunc(fields, hasControl) || slices.ContainsFunc(in.Tags, hasControl) ||
-		slices.ContainsFunc(in.Endpoints, func(e discovery.Endpoint) bool { return hasControl(e.Name) || hasControl(e.Addr) }) {
+		slices.ContainsFunc(in.Endpoints, func(e registry.Endpoint) bool {
+			return hasControl(e.Name) || hasControl(e.Addr)
+		}) {
 		return false
 	}
 	for key := range in.Meta {

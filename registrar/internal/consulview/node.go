@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 )
 
@@ -23,7 +23,7 @@ func (v View) host(name string) (catalog.Host, bool) {
 
 // nodeOf returns the node of an instance. The node has the address fallback unless its own address
 // is known.
-func (v View) nodeOf(in *discovery.Instance, fallback string, given consuldef.Service) Node {
+func (v View) nodeOf(in *registry.Instance, fallback string, given consuldef.Service) Node {
 	name, address := in.Node, fallback
 	h, known := v.host(name)
 	if name == "" {
@@ -85,7 +85,7 @@ func (v View) WithHosts(entries []Entry) []Entry {
 }
 
 func (v View) hostEntry(name string, h catalog.Host) Entry {
-	node, details := v.nodeOf(&discovery.Instance{Node: name}, h.Addr, consuldef.Service{}), consulnode.Details(h)
+	node, details := v.nodeOf(&registry.Instance{Node: name}, h.Addr, consuldef.Service{}), consulnode.Details(h)
 	e := Entry{Node: node}
 	if !details.External {
 		e.Checks = []Check{nodeCheck(node.Node, h.Lost)}
@@ -130,7 +130,7 @@ func (v View) Node(ns, name string) (node *Node, services []Service) {
 	for _, e := range v.Around("", name) {
 		if strings.EqualFold(e.Node.Node, given) || e.Node.ID == name {
 			node = cmp.Or(node, &e.Node)
-			if e.Service.ID != "" && cmp.Or(e.Service.Namespace, discovery.DefaultNamespace) == ns {
+			if e.Service.ID != "" && cmp.Or(e.Service.Namespace, registry.DefaultNamespace) == ns {
 				services = append(services, e.Service)
 			}
 		}

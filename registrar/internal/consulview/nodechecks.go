@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 )
 
@@ -27,9 +27,9 @@ func NodeMaintenance(node, reason string) Check {
 }
 
 // MaintenanceOf returns the reason for the maintenance of an instance's node, and reports whether
-// the node is in maintenance. It reverses discovery.Override.OnNode.
+// the node is in maintenance. It reverses registry.Override.OnNode.
 func MaintenanceOf(i *catalog.InstanceView) (reason string, ok bool) {
-	if i.Override == nil || i.Override.Admin != discovery.AdminMaintenance {
+	if i.Override == nil || i.Override.Admin != registry.AdminMaintenance {
 		return "", false
 	}
 	reason, ok = strings.CutPrefix(i.Override.Reason+": ", "node "+i.Instance.Node+": ")
@@ -37,7 +37,7 @@ func MaintenanceOf(i *catalog.InstanceView) (reason string, ok bool) {
 }
 
 // OwnChecks returns the statuses in h, which may be nil, without those of node checks.
-func OwnChecks(h *discovery.Health) map[string]discovery.Status {
+func OwnChecks(h *registry.Health) map[string]registry.Status {
 	if h == nil {
 		return nil
 	}
@@ -51,7 +51,7 @@ func OwnChecks(h *discovery.Health) map[string]discovery.Status {
 	return h.Checks
 }
 
-func isNodeCheck(key string, _ discovery.Status) bool {
+func isNodeCheck(key string, _ registry.Status) bool {
 	return strings.HasPrefix(key, hostrecord.NodeCheckPrefix)
 }
 
@@ -76,7 +76,7 @@ func withoutNode(i *catalog.InstanceView) *catalog.InstanceView {
 			own.Health.Reason = ""
 		}
 	}
-	own.Status = discovery.Effective(&own.Instance, own.Health, own.Override, own.Suspect)
+	own.Status = registry.Effective(&own.Instance, own.Health, own.Override, own.Suspect)
 	return &own
 }
 

@@ -13,8 +13,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/source/internal/labels"
 )
@@ -88,18 +88,18 @@ func (cfg *Config) describe(in *container.InspectResponse, node string, host ...
 			c.problem = probe.Clip(err.Error(), 1<<10)
 		}
 	}
-	c.health = probe.Result{Status: discovery.StatusPassing, Output: "the container is running"}
+	c.health = probe.Result{Status: registry.StatusPassing, Output: "the container is running"}
 	if h := in.State.Health; h != nil && h.Status != "" && h.Status != container.NoHealthcheck {
 		c.health.Output = "the container is " + string(h.Status)
 		if h.Status != container.Healthy {
-			c.health.Status = discovery.StatusCritical
+			c.health.Status = registry.StatusCritical
 		}
 		for i := range c.services {
 			c.services[i].Checks = append(c.services[i].Checks, registrar.CheckConfig{Container: c.id})
 		}
 	}
 	if draining {
-		c.health = probe.Result{Status: discovery.StatusCritical, Output: "the container is " + string(in.State.Status)}
+		c.health = probe.Result{Status: registry.StatusCritical, Output: "the container is " + string(in.State.Status)}
 	}
 	return c, true
 }

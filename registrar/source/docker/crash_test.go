@@ -17,9 +17,9 @@ import (
 	"github.com/moby/moby/api/types/events"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/protocol/removal"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // play applies a script to the container web. A step is a duration, an event in lower case, or a
@@ -181,8 +181,8 @@ func (h *host) changes() (got string) {
 			h.Fatal(err)
 		}
 		for _, e := range r.Events {
-			_, ref, _ := discovery.ParseKey(string(e.Kv.Key))
-			in, _ := discovery.DecodeInstance(ref, e.Kv.Value)
+			_, ref, _ := registry.ParseKey(string(e.Kv.Key))
+			in, _ := registry.DecodeInstance(ref, e.Kv.Value)
 			switch {
 			case string(e.Kv.Key) == last:
 				return strings.TrimSpace(got)

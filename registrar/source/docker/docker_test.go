@@ -18,8 +18,8 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/client"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/registrar"
 )
@@ -46,8 +46,8 @@ func TestStopGraceAndEngineGraceExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, err := registrar.Open(t.Context(), registrar.Config{Node: registrar.NodeConfig{Name: "h1", Addr: "10.0.0.1"}}, registrar.Options{
 			Store: registrar.NewStore(membertest.Open(t).Client(t)),
-			Probe: func(context.Context, discovery.Check) probe.Result {
-				return probe.Result{Status: discovery.StatusPassing}
+			Probe: func(context.Context, registry.Check) probe.Result {
+				return probe.Result{Status: registry.StatusPassing}
 			},
 		})
 		if err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 )
 
@@ -94,12 +94,12 @@ func (s *Source) noteExitLocked(id string, e exit, at time.Time) {
 
 // crashedLocked returns the instances whose last container has crashed. It also returns their
 // services, unless an earlier process may have reported the crash.
-func (s *Source) crashedLocked() (refs []discovery.Ref, failed []registrar.ServiceConfig) {
+func (s *Source) crashedLocked() (refs []registry.Ref, failed []registrar.ServiceConfig) {
 	now := time.Now()
 	endOf := func(id string) time.Time { return s.mu.exits[id].complete(s.mu.histories[id], now).at }
 	byEndDescending := func(a, b string) int { return endOf(b).Compare(endOf(a)) }
 
-	decided := map[discovery.Ref]bool{}
+	decided := map[registry.Ref]bool{}
 	for _, id := range slices.SortedFunc(maps.Keys(s.mu.exits), byEndDescending) {
 		e := s.mu.exits[id]
 		for _, service := range e.container.services {

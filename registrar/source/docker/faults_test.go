@@ -22,8 +22,8 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/client"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
@@ -118,8 +118,8 @@ func (h *host) open(t *testing.T) {
 	cfg.Lease.File = h.leaseFile
 	h.reg, err = registrar.Open(t.Context(), cfg, registrar.Options{
 		Store: registrar.NewStore(h.client),
-		Probe: func(context.Context, discovery.Check) probe.Result {
-			return probe.Result{Status: discovery.StatusPassing}
+		Probe: func(context.Context, registry.Check) probe.Result {
+			return probe.Result{Status: registry.StatusPassing}
 		},
 	})
 	if err != nil {
@@ -331,16 +331,17 @@ func TestBadLabelsAffectOnlyTheirContainer(t *testing.T) {
 func TestContainerChecksFollowTheEngine(t *testing.T) {
 	const id = "0123456789abcdef"
 	withHost(t, func(h *host) {
-		check := func(want discovery.Status, undecided bool, targets ...string) {
+		check := func(want registry.Status, undecided bool, targets ...string) {
 			h.Helper()
 			synctest.Wait()
 			for _, target := range targets {
-				if got := h.source.probe(h.Context(), discovery.Check{Target: target}); got.Status != want || got.Undecided != undecided {
+				if got := h.source.probe(h.Context(),
+					registry.Check{Target: target}); got.Status != want || got.Undecided != undecided {
 					h.Fatalf("check of %s: got %+v; want %v, undecided: %v", target, got, want, undecided)
 				}
 			}
 		}
-		check(discovery.StatusCritical, true, "db")
+		check(registry.StatusCritical, true, "db")
 		for i, status := range []container.HealthStatus{container.Starting, container.Healthy, container.Unhealthy, container.Healthy} {
 			h.change(id, func(b *box) { b.Name, b.State.Health = "/db", &container.Health{Status: status} })
 			if i == 0 {
@@ -348,15 +349,17 @@ func TestContainerChecksFollowTheEngine(t *testing.T) {
 			}
 			h.emit(id, "health_status", "")
 			<-time.After(time.Second)
-			want := cmp.Or(map[container.HealthStatus]discovery.Status{container.Healthy: discovery.StatusPassing}[status], discovery.StatusCritical)
+			want := cmp.Or(map[container.HealthStatus]registry.Status{
+				container.Healthy: registry.StatusPassing,
+			}[status], registry.StatusCritical)
 			check(want, false, id, id[:12], "db")
 		}
-		check(discovery.StatusCritical, false, "other")
+		check(registry.StatusCritical, false, "other")
 		h.with(func() { h.away = true; h.stream.Close() })
 		<-time.After(engineGrace)
-		check(discovery.StatusPassing, false, "db")
+		check(registry.StatusPassing, false, "db")
 		h.after(10*time.Second, "", "engine at")
-		check(discovery.StatusCritical, false, "db", id[:12])
+		check(registry.StatusCritical, false, "db", id[:12])
 	})
 }
 

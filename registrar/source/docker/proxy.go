@@ -11,8 +11,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // proxyTime is how long the engine's proxy may take to find that nothing listens in a container.
@@ -38,13 +38,15 @@ func proxiedPorts(settings *container.NetworkSettings) map[string]string {
 }
 
 // probeBehindProxy fails a TCP check that has reached only the engine's proxy.
-func (s *Source) probeBehindProxy(ctx context.Context, check discovery.Check) probe.Result {
+func (s *Source) probeBehindProxy(ctx context.Context, check registry.Check) probe.Result {
 	// A server may close connections at once too, so the container has the last word. It is not asked
 	// first, because the addresses of a rootless engine cannot be reached from the host.
 	if own := s.health.Load().proxied[check.Target]; own != "" && closesAtOnce(ctx, check.Target) && !accepts(ctx, own) {
-		return probe.Result{Status: discovery.StatusCritical, Output: "nothing listens in the container behind " + check.Target}
+		return probe.Result{
+			Status: registry.StatusCritical, Output: "nothing listens in the container behind " + check.Target,
+		}
 	}
-	return probe.Result{Status: discovery.StatusPassing}
+	return probe.Result{Status: registry.StatusPassing}
 }
 
 func closesAtOnce(ctx context.Context, address string) bool {

@@ -10,7 +10,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // listen returns the port of a loopback server that calls serve before it closes each connection.
@@ -35,18 +35,19 @@ func TestATCPCheckLooksBehindTheEnginesProxy(t *testing.T) {
 	loopback := netip.MustParseAddr("127.0.0.1")
 	for name, c := range map[string]struct {
 		published, inside string
-		want              discovery.Status
+		want              registry.Status
 	}{
-		"nothing listens":           {listen(t, closes), "1", discovery.StatusCritical},
-		"the server closes at once": {listen(t, closes), listen(t, closes), discovery.StatusPassing},
-		"the engine is rootless":    {listen(t, waits), "1", discovery.StatusPassing},
+		"nothing listens":           {listen(t, closes), "1", registry.StatusCritical},
+		"the server closes at once": {listen(t, closes), listen(t, closes), registry.StatusPassing},
+		"the engine is rootless":    {listen(t, waits), "1", registry.StatusPassing},
 	} {
 		var s Source
 		s.health.Store(&health{proxied: proxiedPorts(&container.NetworkSettings{
 			Ports:    network.PortMap{network.MustParsePort(c.inside + "/tcp"): {{HostIP: loopback, HostPort: c.published}}},
 			Networks: map[string]*network.EndpointSettings{"bridge": {IPAddress: loopback}},
 		})})
-		if got := s.probeBehindProxy(t.Context(), discovery.Check{Target: "127.0.0.1:" + c.published}); got.Status != c.want {
+		if got := s.probeBehindProxy(t.Context(),
+			registry.Check{Target: "127.0.0.1:" + c.published}); got.Status != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}

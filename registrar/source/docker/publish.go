@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 )
 
@@ -78,7 +78,7 @@ func (s *Source) wantedLocked() (services []registrar.ServiceConfig, problems []
 	}
 	slices.SortFunc(serving, byAge)
 	slices.SortFunc(draining, byAge)
-	owners := map[discovery.Ref]string{}
+	owners := map[registry.Ref]string{}
 	for _, c := range append(serving, draining...) {
 		if c.problem != "" {
 			problems = append(problems, "container "+c.name+": "+c.problem)
@@ -110,7 +110,7 @@ type health struct {
 func (s *Source) healthLocked() *health {
 	unknown := s.isUnknownLocked("")
 	h := &health{known: map[string]probe.Result{}, proxied: map[string]string{}}
-	h.absent = probe.Result{Status: discovery.StatusCritical, Output: "the container is not running"}
+	h.absent = probe.Result{Status: registry.StatusCritical, Output: "the container is not running"}
 	if unknown || !s.mu.synced {
 		h.absent.Output, h.absent.Undecided = "the container engine has not answered", !unknown
 	}
@@ -127,7 +127,7 @@ func (s *Source) healthLocked() *health {
 	return h
 }
 
-func (s *Source) probe(_ context.Context, c discovery.Check) probe.Result {
+func (s *Source) probe(_ context.Context, c registry.Check) probe.Result {
 	h := s.health.Load()
 	return cmp.Or(h.known[c.Target], h.absent)
 }

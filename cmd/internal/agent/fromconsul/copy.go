@@ -14,7 +14,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/base/termescape"
-	"github.com/musterhq/muster/internal/consuldef"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 )
 
 const (

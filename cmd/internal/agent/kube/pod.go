@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/source"
 )
@@ -188,7 +188,7 @@ func (p *pod) confine(s *registrar.ServiceConfig, cfg *Config) error {
 // without the API server, and lags when the kubelet evicts a pod.
 func (p *pod) checks(ports map[string]registrar.Port) []registrar.CheckConfig {
 	checks := []registrar.CheckConfig{
-		{ID: "readiness", Container: p.Metadata.UID, Interval: discovery.DefaultCheckInterval},
+		{ID: "readiness", Container: p.Metadata.UID, Interval: registry.DefaultCheckInterval},
 	}
 	for _, name := range slices.Sorted(maps.Keys(ports)) {
 		number := fmt.Sprint(ports[name].Number)

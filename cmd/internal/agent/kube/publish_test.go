@@ -14,10 +14,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/protocol/removal"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/registrar"
 )
@@ -35,7 +35,7 @@ type crashCounter struct {
 	crashes atomic.Int64
 }
 
-func (c *crashCounter) Deregister(ctx context.Context, lease int64, refs ...discovery.Ref) error {
+func (c *crashCounter) Deregister(ctx context.Context, lease int64, refs ...registry.Ref) error {
 	op := &pb.DeleteRangeRequest{Key: []byte(keyspace.Instances)}
 	plain := proto.Size(op)
 	removal.StateCause(ctx, &pb.TxnRequest{
@@ -54,8 +54,8 @@ func newTestNode(t *testing.T) *testNode {
 		registrar.Config{Node: registrar.NodeConfig{Name: "n1", Addr: "10.0.0.9"}},
 		registrar.Options{
 			Store: store, NoEarlyDetection: true,
-			Probe: func(context.Context, discovery.Check) probe.Result {
-				return probe.Result{Status: discovery.StatusPassing}
+			Probe: func(context.Context, registry.Check) probe.Result {
+				return probe.Result{Status: registry.StatusPassing}
 			},
 		})
 	if err != nil {
@@ -65,7 +65,7 @@ func newTestNode(t *testing.T) *testNode {
 
 	s := &Source{cfg: Config{Node: "n1", Registrar: r, Client: client, Logger: slog.New(slog.DiscardHandler)}}
 	s.entries.Store(&map[string]entry{})
-	r.Provide(discovery.CheckContainer, s.probeReadiness)
+	r.Provide(registry.CheckContainer, s.probeReadiness)
 	return &testNode{s, t, store}
 }
 
@@ -76,14 +76,14 @@ func (n *testNode) settle(pods ...*pod) {
 }
 
 // describe lists the stored instances as "POD SERVICE STATUS".
-func (n *testNode) describe(refs []discovery.Ref) string {
+func (n *testNode) describe(refs []registry.Ref) string {
 	records, err := n.fetch(n.t.Context(), refs)
 	if err != nil {
 		n.t.Fatal(err)
 	}
 	var lines []string
 	for ref, r := range records {
-		status := discovery.Effective(&r.Instance, r.Health, nil, false)
+		status := registry.Effective(&r.Instance, r.Health, nil, false)
 		lines = append(lines, fmt.Sprintf("%s %s %s", r.Instance.Meta["k8s_pod"], ref.Svc, status))
 	}
 	slices.Sort(lines)
@@ -135,7 +135,7 @@ func TestPublishFollowsThePods(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newTestNode(t)
-				var refs []discovery.Ref
+				var refs []registry.Ref
 				for _, pods := range c.steps {
 					n.settle(pods...)
 					for _, e := range *n.entries.Load() {

@@ -12,9 +12,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -164,11 +164,11 @@ func (s *survey) isServing(ctx context.Context, e entry) bool {
 	ctx, cancel := context.WithTimeout(ctx, clusterTimeout)
 	defer cancel()
 	records, err := s.fetch(ctx, e.Refs)
-	elsewhere := func(at discovery.Endpoint) bool { return at.Addr != e.services[0].Addr }
-	return err == nil && !slices.ContainsFunc(e.Refs, func(ref discovery.Ref) bool {
+	elsewhere := func(at registry.Endpoint) bool { return at.Addr != e.services[0].Addr }
+	return err == nil && !slices.ContainsFunc(e.Refs, func(ref registry.Ref) bool {
 		r := records[ref]
 		return r.Health == nil || r.Lease != s.status.Lease || slices.ContainsFunc(r.Instance.Endpoints, elsewhere) ||
-			!discovery.Effective(&r.Instance, r.Health, nil, false).Serving()
+			!registry.Effective(&r.Instance, r.Health, nil, false).Serving()
 	})
 }
 
@@ -177,7 +177,7 @@ func (s *Source) readNodeObstacle(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, clusterTimeout)
 	defer cancel()
 	node := s.cfg.Registrar.Config().Node.Name
-	r, err := s.cfg.Client.Get(ctx, discovery.NodeOverrideKey(node))
+	r, err := s.cfg.Client.Get(ctx, registry.NodeOverrideKey(node))
 	switch {
 	case errors.Is(err, sdk.ErrPermissionDenied), err == nil && len(r.KVs) == 0:
 		return ""
@@ -185,7 +185,7 @@ func (s *Source) readNodeObstacle(ctx context.Context) string {
 		return unconfirmed
 	}
 
-	o, _ := discovery.DecodeOverride(discovery.Ref{ID: node}, r.KVs[0].Value) // on error, o stops traffic
+	o, _ := registry.DecodeOverride(registry.Ref{ID: node}, r.KVs[0].Value) // on error, o stops traffic
 	if o.Admin == "" {
 		return ""
 	}

@@ -9,27 +9,27 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestFindObstacle(t *testing.T) {
 	awaiting := gated(gateCondition, "")
-	unregistered := func(s *survey, _ discovery.Ref) { s.status.Registered = nil }
-	failing := func(s *survey, ref discovery.Ref) {
+	unregistered := func(s *survey, _ registry.Ref) { s.status.Registered = nil }
+	failing := func(s *survey, ref registry.Ref) {
 		s.checks = func() map[probe.Key]probe.State {
-			return map[probe.Key]probe.State{{Instance: ref, Check: "port-80"}: {Status: discovery.StatusCritical}}
+			return map[probe.Key]probe.State{{Instance: ref, Check: "port-80"}: {Status: registry.StatusCritical}}
 		}
 	}
-	rejected := func(s *survey, ref discovery.Ref) { s.status.Problems = []string{ref.String() + " is rejected"} }
-	ofAnother := func(alter func(*survey, discovery.Ref)) func(*survey, discovery.Ref) {
-		return func(s *survey, _ discovery.Ref) { alter(s, discovery.Ref{NS: "shop", Svc: "web", ID: "b"}) }
+	rejected := func(s *survey, ref registry.Ref) { s.status.Problems = []string{ref.String() + " is rejected"} }
+	ofAnother := func(alter func(*survey, registry.Ref)) func(*survey, registry.Ref) {
+		return func(s *survey, _ registry.Ref) { alter(s, registry.Ref{NS: "shop", Svc: "web", ID: "b"}) }
 	}
 
 	for _, c := range []struct {
 		name  string
 		pod   *pod
-		alter func(*survey, discovery.Ref)
+		alter func(*survey, registry.Ref)
 		want  string
 	}{
 		{"serving", newPod("a", awaiting), nil, ""},
@@ -50,10 +50,10 @@ func TestFindObstacle(t *testing.T) {
 		{"failing", newPod("a", awaiting), failing, "the check port-80 of the service web fails"},
 		{"another pod is failing", newPod("a", awaiting), ofAnother(failing), ""},
 		{"unregistered", newPod("a", awaiting), unregistered, unconfirmed},
-		{"another lease", newPod("a", awaiting), func(s *survey, _ discovery.Ref) { s.status.Lease++ }, unconfirmed},
+		{"another lease", newPod("a", awaiting), func(s *survey, _ registry.Ref) { s.status.Lease++ }, unconfirmed},
 		{
 			"drained node", newPod("a", awaiting),
-			func(s *survey, _ discovery.Ref) { s.nodeObstacle = func() string { return "drained" } }, "drained",
+			func(s *survey, _ registry.Ref) { s.nodeObstacle = func() string { return "drained" } }, "drained",
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {

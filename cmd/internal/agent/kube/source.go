@@ -11,9 +11,9 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/files/statefile"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -58,7 +58,7 @@ type Source struct {
 type entry struct {
 	Pod   *pod
 	Valid annotations // the last valid annotations
-	Refs  []discovery.Ref
+	Refs  []registry.Ref
 
 	services []registrar.ServiceConfig
 	problem  string // why the current annotations do not apply
@@ -78,7 +78,7 @@ func New(cfg Config) (*Source, error) {
 	maps.DeleteFunc(saved, func(_ string, e entry) bool { return e.Pod == nil })
 	s.entries.Store(&saved)
 	s.mu.saved = saved
-	cfg.Registrar.Provide(discovery.CheckContainer, s.probeReadiness)
+	cfg.Registrar.Provide(registry.CheckContainer, s.probeReadiness)
 	return s, nil
 }
 
@@ -123,8 +123,8 @@ func (s *Source) resumePods(ctx context.Context) (pods []*pod) {
 	return pods
 }
 
-func (s *Source) fetch(ctx context.Context, refs []discovery.Ref) (map[discovery.Ref]discovery.Record, error) {
-	return discovery.NewRegistry(discovery.RegistryConfig{Store: s.cfg.Client}).Fetch(ctx, refs...)
+func (s *Source) fetch(ctx context.Context, refs []registry.Ref) (map[registry.Ref]registry.Record, error) {
+	return registry.New(registry.Config{Store: s.cfg.Client}).Fetch(ctx, refs...)
 }
 
 // publish passes the services of all pods to the registrar.
@@ -133,9 +133,9 @@ func (s *Source) publish(pods []*pod) {
 		age := cmp.Compare(a.Metadata.CreationTimestamp, b.Metadata.CreationTimestamp)
 		return cmp.Or(age, cmp.Compare(a.Metadata.UID, b.Metadata.UID))
 	})
-	before, entries, taken := *s.entries.Load(), map[string]entry{}, map[discovery.Ref]bool{}
+	before, entries, taken := *s.entries.Load(), map[string]entry{}, map[registry.Ref]bool{}
 	var services, failed []registrar.ServiceConfig
-	var crashed, changed []discovery.Ref
+	var crashed, changed []registry.Ref
 	for _, p := range pods {
 		old := before[p.Metadata.UID]
 		if p.hasCrashed() {
@@ -176,7 +176,7 @@ func (s *Source) findLateFailures(old entry) []registrar.ServiceConfig {
 }
 
 // update returns the entry of p, given its previous entry and the instances of older pods.
-func (s *Source) update(old entry, p *pod, taken map[discovery.Ref]bool) entry {
+func (s *Source) update(old entry, p *pod, taken map[registry.Ref]bool) entry {
 	if !p.isActive() {
 		return entry{Pod: p, Valid: old.Valid}
 	}
@@ -197,7 +197,7 @@ func (s *Source) update(old entry, p *pod, taken map[discovery.Ref]bool) entry {
 }
 
 // define returns an entry whose services the registrar accepts in addition to those in taken.
-func (s *Source) define(p *pod, given annotations, taken map[discovery.Ref]bool) (entry, error) {
+func (s *Source) define(p *pod, given annotations, taken map[registry.Ref]bool) (entry, error) {
 	services, err := p.services(given, &s.cfg)
 	if err != nil {
 		return entry{}, err
@@ -220,15 +220,15 @@ func (s *Source) define(p *pod, given annotations, taken map[discovery.Ref]bool)
 	return e, nil
 }
 
-func (s *Source) probeReadiness(_ context.Context, c discovery.Check) probe.Result {
+func (s *Source) probeReadiness(_ context.Context, c registry.Check) probe.Result {
 	reason := containersUnready
 	if e, ok := (*s.entries.Load())[c.Target]; ok {
 		reason = e.Pod.whyUnready()
 	}
 	if reason != "" {
-		return probe.Result{Status: discovery.StatusCritical, Output: reason}
+		return probe.Result{Status: registry.StatusCritical, Output: reason}
 	}
-	return probe.Result{Status: discovery.StatusPassing, Output: "the pod's containers are ready"}
+	return probe.Result{Status: registry.StatusPassing, Output: "the pod's containers are ready"}
 }
 
 // Status describes a Source.

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 )
 
@@ -75,7 +75,7 @@ func TestGatePatchesHavePreconditions(t *testing.T) {
 
 func TestSavedPodsResumeUnlessKnownToHaveExpired(t *testing.T) {
 	s := &Source{cfg: Config{Client: membertest.Open(t).Client(t)}}
-	s.entries.Store(&map[string]entry{"u": {Pod: new(pod), Refs: []discovery.Ref{{NS: "shop", Svc: "web", ID: "a"}}}})
+	s.entries.Store(&map[string]entry{"u": {Pod: new(pod), Refs: []registry.Ref{{NS: "shop", Svc: "web", ID: "a"}}}})
 	if pods := s.resumePods(t.Context()); len(pods) != 0 {
 		t.Error("an expired pod was resumed")
 	}

@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/cmd/internal/settings"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/files/yamlfile"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -163,7 +163,7 @@ func (o *applyFlags) plan(ctx context.Context, v *invocation, name string) (*set
 		return nil, err
 	}
 
-	o.By = new(overrideFlags).override(discovery.Override{}).By
+	o.By = new(overrideFlags).override(registry.Override{}).By
 	plan, err := v.settings().Plan(ctx, file, o.Options)
 	if errors.As(err, new(settings.Mistakes)) {
 		return nil, v.fileFailure(name, err)

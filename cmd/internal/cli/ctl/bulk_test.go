@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
@@ -34,10 +34,11 @@ func TestBulkCommandsSpareLiveRecords(t *testing.T) {
 }
 
 func testDeleteOfSystemKeys(r *syncRig) {
-	if _, err := discovery.SetNodeOverride(r.Context(), r.client, "h2", discovery.Override{Admin: discovery.AdminMaintenance}, time.Hour); err != nil {
+	if _, err := registry.SetNodeOverride(r.Context(), r.client, "h2",
+		registry.Override{Admin: registry.AdminMaintenance}, time.Hour); err != nil {
 		r.Fatal(err)
 	}
-	key := discovery.NodeOverrideKey("h2")
+	key := registry.NodeOverrideKey("h2")
 	before := r.ok("get " + key)
 	r.input = "\ndel /mu --prefix\n\n\n"
 	for _, command := range []string{"del / --prefix", "del /m --from-key", "del --range /a /z", "del " + key, "txn"} {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -147,7 +147,7 @@ func listKeyNames(ctx context.Context, l *listing, typed string) []string {
 
 // listHostNames lists the hosts that have a record, an address or an override.
 func listHostNames(ctx context.Context, l *listing, typed string) (names []string) {
-	for _, dir := range []string{hostrecord.HostKey(""), hostrecord.AddressKey(""), discovery.NodeOverrideKey("")} {
+	for _, dir := range []string{hostrecord.HostKey(""), hostrecord.AddressKey(""), registry.NodeOverrideKey("")} {
 		names = append(names, l.children(ctx, dir, typed)...)
 	}
 	return names
@@ -157,18 +157,20 @@ func listHostNames(ctx context.Context, l *listing, typed string) (names []strin
 // slash, it lists the instances of the service.
 func listServiceNames(ctx context.Context, l *listing, typed string) (names []string) {
 	if service, id, ok := strings.Cut(typed, "/"); ok {
-		ns, name, err := discovery.ParseService(qualifyService(service, l.namespace))
+		ns, name, err := registry.ParseService(qualifyService(service, l.namespace))
 		if err != nil {
 			return nil
 		}
-		for _, id := range l.children(ctx, discovery.Ref{NS: ns, Svc: name}.InstanceKey(), id) {
+		for _, id := range l.children(ctx, registry.Ref{NS: ns, Svc: name}.InstanceKey(), id) {
 			names = append(names, service+"/"+id)
 		}
 		return names
 	}
-	home := cmp.Or(l.namespace, discovery.DefaultNamespace)
+	home := cmp.Or(l.namespace, registry.DefaultNamespace)
 	typedName, typedNS, qualified := strings.Cut(typed, ".")
-	for _, key := range []string{discovery.Ref{}.InstanceKey(), discovery.ServiceKey("", ""), hostrecord.VanishedKey("", "")} {
+	for _, key := range []string{
+		registry.Ref{}.InstanceKey(), registry.ServiceKey("", ""), hostrecord.VanishedKey("", ""),
+	} {
 		dir := strings.TrimRight(key, "/") + "/"
 		namespaces := l.children(ctx, dir, typedNS)
 		// A user who may not list the namespaces may still be able to read this one.

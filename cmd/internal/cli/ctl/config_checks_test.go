@@ -9,24 +9,25 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/client/rollout"
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
 // setChecks stores the health of an instance. Each letter is the status of one of the checks a, b and
 // so on: passing, warning, critical, or "e" for a failure that was detected early.
 func (r settingRig) setChecks(a *discovery.Announcement, letters string) {
-	h := discovery.Health{Status: discovery.StatusPassing, Checks: map[string]discovery.Status{}}
-	statuses := map[rune]discovery.Status{'p': discovery.StatusPassing, 'w': discovery.StatusWarning}
+	h := registry.Health{Status: registry.StatusPassing, Checks: map[string]registry.Status{}}
+	statuses := map[rune]registry.Status{'p': registry.StatusPassing, 'w': registry.StatusWarning}
 	for i, letter := range letters {
 		id := string(rune('a' + i))
-		h.Checks[id] = cmp.Or(statuses[letter], discovery.StatusCritical)
-		h.Status = discovery.Worst(h.Status, h.Checks[id])
+		h.Checks[id] = cmp.Or(statuses[letter], registry.StatusCritical)
+		h.Status = registry.Worst(h.Status, h.Checks[id])
 		if letter == 'e' {
 			h.Provisional = append(h.Provisional, id)
 		}
 	}
-	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: r.client})
-	r.check(registry.SetHealth(r.t.Context(), r.leaseOf(a), map[discovery.Ref]discovery.Health{a.Ref(): h}))
+	reg := registry.New(registry.Config{Store: r.client})
+	r.check(reg.SetHealth(r.t.Context(), r.leaseOf(a), map[registry.Ref]registry.Health{registry.Ref(a.Ref()): h}))
 }
 
 // offer leaves a rollout of "new" in its first stage, without a publisher.
@@ -161,13 +162,13 @@ func TestFewerThanHalfOfTheInstancesMayLeave(t *testing.T) {
 
 func TestTheDefaultPauseOutlastsSlowChecks(t *testing.T) {
 	r := newSettingRig(t)
-	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: r.client})
+	reg := registry.New(registry.Config{Store: r.client})
 	a := r.announce("one")
 	preview := func(seconds map[string]uint32, flags string, texts ...string) {
 		t.Helper()
-		r.check(registry.SetHealth(t.Context(), r.leaseOf(a), map[discovery.Ref]discovery.Health{a.Ref(): {
-			Status: discovery.StatusPassing, FailSeconds: seconds,
-			Checks: map[string]discovery.Status{"http": discovery.StatusPassing, "disk": discovery.StatusPassing},
+		r.check(reg.SetHealth(t.Context(), r.leaseOf(a), map[registry.Ref]registry.Health{registry.Ref(a.Ref()): {
+			Status: registry.StatusPassing, FailSeconds: seconds,
+			Checks: map[string]registry.Status{"http": registry.StatusPassing, "disk": registry.StatusPassing},
 		}}))
 		r.run("new", "config publish app/k - --service web --dry-run "+flags, 0, texts...)
 	}

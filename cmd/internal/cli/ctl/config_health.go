@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/client/rollout"
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -21,40 +21,40 @@ var errServiceUnreadable = errors.New("cannot read the service")
 // serviceHealth judges a rollout's stages by the instances of some services. It takes the earlier
 // state from the store's history, so a resumed rollout notices harm that was done meanwhile.
 type serviceHealth struct {
-	services []discovery.Ref // without IDs
+	services []registry.Ref // without IDs
 	client   *sdk.Client
-	registry *discovery.Registry
+	registry *registry.Registry
 	timeout  time.Duration // of each request
 	// allowExits lets fewer than half of a service's instances leave without a drain.
 	allowExits bool
 
 	// healthy holds the instances that were healthy at the revision offered.
 	offered int64
-	healthy map[discovery.Ref]sighting
+	healthy map[registry.Ref]sighting
 	// watched holds the last sighting of each instance that has been healthy since then.
-	watched map[discovery.Ref]sighting
-	outages map[discovery.Ref]outages
+	watched map[registry.Ref]sighting
+	outages map[registry.Ref]outages
 }
 
 type sighting struct {
-	status   discovery.Status
+	status   registry.Status
 	revision int64
 	// created and transitions change if the instance registers again, or its checks change status.
 	created     int64
 	transitions uint32
-	health      *discovery.Health // nil if the instance has none
+	health      *registry.Health // nil if the instance has none
 }
 
 func (s sighting) checked() bool { return s.health != nil && len(s.health.Checks) > 0 }
 
 // checks returns the statuses by check ID. An instance without checks has one with an empty ID, which
 // holds the status that it reports itself.
-func (s sighting) checks() map[string]discovery.Status {
+func (s sighting) checks() map[string]registry.Status {
 	switch {
 	case s.health == nil:
-		return map[string]discovery.Status{"": discovery.StatusPassing}
+		return map[string]registry.Status{"": registry.StatusPassing}
 	case !s.checked():
-		return map[string]discovery.Status{"": s.health.Status}
+		return map[string]registry.Status{"": s.health.Status}
 	}
 	return s.health.Checks
 }
@@ -62,13 +62,13 @@ func (s sighting) checks() map[string]discovery.Status {
 // worsened returns the checks that make s worse than it was at the offer, in order. A check that
 // already warned then counts only if it fails.
 func (s sighting) worsened(atOffer sighting) (ids []string) {
-	if atOffer == (sighting{}) || (s.status != discovery.StatusWarning && s.status != discovery.StatusCritical) {
+	if atOffer == (sighting{}) || (s.status != registry.StatusWarning && s.status != registry.StatusCritical) {
 		return nil // also if a drain or an override hides the checks
 	}
 
 	before := atOffer.checks()
 	for id, status := range s.checks() {
-		if !status.Serving() || (status == discovery.StatusWarning && before[id] == discovery.StatusPassing) {
+		if !status.Serving() || (status == registry.StatusWarning && before[id] == registry.StatusPassing) {
 			ids = append(ids, id)
 		}
 	}
@@ -78,33 +78,33 @@ func (s sighting) worsened(atOffer sighting) (ids []string) {
 
 // veto returns the reason to withdraw a value because the instance ref is in the state s. check is
 // the check that has begun to warn, if any.
-func (s sighting) veto(ref discovery.Ref, check string) string {
-	if s.status == discovery.StatusWarning && check != "" {
+func (s sighting) veto(ref registry.Ref, check string) string {
+	if s.status == registry.StatusWarning && check != "" {
 		return fmt.Sprintf("the check %s of %s passed, and now warns", check, instanceName(ref))
 	}
 	return instanceName(ref) + " was healthy, and is now " + strings.ToLower(s.status.String())
 }
 
-func instanceName(ref discovery.Ref) string {
+func instanceName(ref registry.Ref) string {
 	return fmt.Sprintf("the instance %s.%s/%s", ref.Svc, ref.NS, ref.ID)
 }
 
 func (s sighting) healthy() bool {
-	return s.status == discovery.StatusPassing || s.status == discovery.StatusWarning
+	return s.status == registry.StatusPassing || s.status == registry.StatusWarning
 }
 
 func (s sighting) drained() bool {
-	return s.status == discovery.StatusDraining || s.status == discovery.StatusMaintenance
+	return s.status == registry.StatusDraining || s.status == registry.StatusMaintenance
 }
 
 func newServiceHealth(names []string) (*serviceHealth, error) {
 	var h serviceHealth
 	for _, name := range names {
-		ns, svc, err := discovery.ParseService(name)
+		ns, svc, err := registry.ParseService(name)
 		if err != nil {
 			return nil, badArgs("--service: %v", err)
 		}
-		h.services = append(h.services, discovery.Ref{NS: ns, Svc: svc})
+		h.services = append(h.services, registry.Ref{NS: ns, Svc: svc})
 	}
 	return &h, nil
 }
@@ -114,7 +114,7 @@ func newServiceHealth(names []string) (*serviceHealth, error) {
 func (h *serviceHealth) open(ctx context.Context, v *invocation, offer *configrecord.Offer, o *rollout.Options) error {
 	o.Health, o.Failures = h.judge, h.failures
 	h.client, h.timeout, h.allowExits = v.client, v.g.commandTimeout, o.AllowExits
-	h.registry = discovery.NewRegistry(discovery.RegistryConfig{Store: v.client, Workers: true})
+	h.registry = registry.New(registry.Config{Store: v.client, Workers: true})
 
 	var timings []serviceTiming
 	for _, service := range h.services {
@@ -126,7 +126,7 @@ func (h *serviceHealth) open(ctx context.Context, v *invocation, offer *configre
 		}
 		known := len(instances) > 0
 		if err == nil && !known {
-			known, err = h.exists(ctx, discovery.ServiceKey(service.NS, service.Svc), 0)
+			known, err = h.exists(ctx, registry.ServiceKey(service.NS, service.Svc), 0)
 		}
 
 		switch {
@@ -191,7 +191,7 @@ func (h *serviceHealth) judge(ctx context.Context, offered int64) (rollout.Verdi
 
 	var verdict rollout.Verdict
 	var left []departure
-	byName := func(a, b discovery.Ref) int { return cmp.Compare(a.String(), b.String()) }
+	byName := func(a, b registry.Ref) int { return cmp.Compare(a.String(), b.String()) }
 	for _, ref := range slices.SortedFunc(maps.Keys(h.watched), byName) {
 		s, present := current[ref]
 		if !present {
@@ -218,7 +218,7 @@ func (h *serviceHealth) judge(ctx context.Context, offered int64) (rollout.Verdi
 		switch {
 		case len(worsened) > 0:
 			return rollout.Verdict{Veto: s.veto(ref, worsened[0])}, nil
-		case s.status == discovery.StatusSuspect || s.status == discovery.StatusStarting:
+		case s.status == registry.StatusSuspect || s.status == registry.StatusStarting:
 			verdict = rollout.Verdict{Veto: s.veto(ref, ""), Undecided: true}
 		case !s.healthy() && !s.drained():
 			return rollout.Verdict{Veto: s.veto(ref, "")}, nil
@@ -233,10 +233,10 @@ func (h *serviceHealth) judge(ctx context.Context, offered int64) (rollout.Verdi
 
 // observe returns the current instances. For a new offer, it first watches those that were healthy at
 // the offer. If that has been compacted, any present instance may have been.
-func (h *serviceHealth) observe(ctx context.Context, offered int64) (map[discovery.Ref]sighting, error) {
+func (h *serviceHealth) observe(ctx context.Context, offered int64) (map[registry.Ref]sighting, error) {
 	if offered != h.offered {
 		instances, err := h.list(ctx, offered, h.services...)
-		maps.DeleteFunc(instances, func(_ discovery.Ref, s sighting) bool { return !s.healthy() })
+		maps.DeleteFunc(instances, func(_ registry.Ref, s sighting) bool { return !s.healthy() })
 		if errors.Is(err, sdk.ErrCompacted) {
 			instances, err = h.list(ctx, 0, h.services...)
 		}
@@ -244,14 +244,14 @@ func (h *serviceHealth) observe(ctx context.Context, offered int64) (map[discove
 			return nil, err
 		}
 		h.offered, h.healthy, h.watched = offered, instances, maps.Clone(instances)
-		h.outages = make(map[discovery.Ref]outages)
+		h.outages = make(map[registry.Ref]outages)
 	}
 	return h.list(ctx, 0, h.services...)
 }
 
 // lastSighting returns the state of a watched instance just before its removal, or the last one
 // seen if that has been compacted.
-func (h *serviceHealth) lastSighting(ctx context.Context, ref discovery.Ref) (sighting, error) {
+func (h *serviceHealth) lastSighting(ctx context.Context, ref registry.Ref) (sighting, error) {
 	seen := h.watched[ref]
 	r, err := h.get(ctx, ref.InstanceKey(), 0)
 	if err != nil {
@@ -280,12 +280,12 @@ func (h *serviceHealth) lastSighting(ctx context.Context, ref discovery.Ref) (si
 
 // list returns the instances of the services at a revision, or the current ones if that is 0.
 func (h *serviceHealth) list(
-	ctx context.Context, revision int64, services ...discovery.Ref,
-) (map[discovery.Ref]sighting, error) {
+	ctx context.Context, revision int64, services ...registry.Ref,
+) (map[registry.Ref]sighting, error) {
 	ctx, cancel := context.WithTimeout(ctx, h.timeout)
 	defer cancel()
 
-	instances := make(map[discovery.Ref]sighting)
+	instances := make(map[registry.Ref]sighting)
 	for _, service := range services {
 		records, at, err := h.registry.ListAt(ctx, service.NS, service.Svc, revision)
 		if err != nil {
@@ -293,7 +293,7 @@ func (h *serviceHealth) list(
 		}
 		for _, r := range records {
 			s := sighting{
-				status:   discovery.Effective(&r.Instance, r.Health, r.Override, r.Suspect),
+				status:   registry.Effective(&r.Instance, r.Health, r.Override, r.Suspect),
 				revision: at, created: r.CreateRev, health: r.Health,
 			}
 			if r.Health != nil {

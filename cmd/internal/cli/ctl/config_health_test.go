@@ -8,6 +8,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/client/rollout"
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -121,9 +122,9 @@ func TestPublishWarnsOfChecksThatCannotVeto(t *testing.T) {
 	a := r.announce("one")
 	r.run("new", preview, 0, "web.default has no checks")
 
-	r.check(discovery.NewRegistry(discovery.RegistryConfig{Store: r.client}).SetHealth(t.Context(), r.leaseOf(a),
-		map[discovery.Ref]discovery.Health{a.Ref(): {
-			Status: discovery.StatusPassing, Checks: map[string]discovery.Status{"http": discovery.StatusPassing},
+	r.check(registry.New(registry.Config{Store: r.client}).SetHealth(t.Context(), r.leaseOf(a),
+		map[registry.Ref]registry.Health{registry.Ref(a.Ref()): {
+			Status: registry.StatusPassing, Checks: map[string]registry.Status{"http": registry.StatusPassing},
 		}}))
 	r.run("new", preview+" --pause 5s", 0, "need --pause 40s")
 	r.run("new", preview, 0, "must fail within 40s", "!Warning")

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -30,7 +30,7 @@ func (o outages) repeated() bool { return o.failures+o.exits >= maxOutages }
 // note records the instance's next state. s is zero if the instance is gone.
 func (o *outages) note(s sighting) {
 	gone := s == sighting{}
-	failed := gone || s.status == discovery.StatusCritical
+	failed := gone || s.status == registry.StatusCritical
 	if gone && o.healthy {
 		o.exits++
 	} else if failed && !o.down {
@@ -42,15 +42,15 @@ func (o *outages) note(s sighting) {
 
 // A departure is a healthy instance that is gone without a drain, or has left repeatedly.
 type departure struct {
-	ref  discovery.Ref
+	ref  registry.Ref
 	veto string
 }
 
 // judgeDepartures returns a veto if at least half of a service's instances have left. Replacements
 // count only if they have left too, since they would otherwise hide a value that ends every copy.
 func (h *serviceHealth) judgeDepartures(departures []departure) string {
-	serviceOf := func(ref discovery.Ref) discovery.Ref { return discovery.Ref{NS: ref.NS, Svc: ref.Svc} }
-	total, left := make(map[discovery.Ref]int), make(map[discovery.Ref]int)
+	serviceOf := func(ref registry.Ref) registry.Ref { return registry.Ref{NS: ref.NS, Svc: ref.Svc} }
+	total, left := make(map[registry.Ref]int), make(map[registry.Ref]int)
 	for ref := range h.healthy {
 		total[serviceOf(ref)]++
 	}
@@ -70,7 +70,7 @@ func (h *serviceHealth) judgeDepartures(departures []departure) string {
 }
 
 // countOutages replays an instance's history between two sightings, unless that has been compacted.
-func (h *serviceHealth) countOutages(ctx context.Context, ref discovery.Ref, from, to sighting) error {
+func (h *serviceHealth) countOutages(ctx context.Context, ref registry.Ref, from, to sighting) error {
 	if from.created == to.created && from.transitions == to.transitions {
 		return nil
 	}

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/client/rollout"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 const (
@@ -27,7 +27,7 @@ type serviceTiming struct {
 	unrecorded bool
 }
 
-func timingOf(name string, instances map[discovery.Ref]sighting) serviceTiming {
+func timingOf(name string, instances map[registry.Ref]sighting) serviceTiming {
 	t := serviceTiming{name: name, slow: make(map[string]time.Duration)}
 	for _, s := range instances {
 		if !s.checked() {

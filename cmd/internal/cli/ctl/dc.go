@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -38,7 +38,7 @@ func (g *globals) onDC(shape result, optional bool, fn func(context.Context, *sd
 			return nil, badArgs("dc %s takes one argument, a data centre's name", v.cmd.Name())
 		}
 		if len(args) == 1 {
-			if dc, err = discovery.ParseDC(args[0]); err != nil {
+			if dc, err = registry.ParseDC(args[0]); err != nil {
 				return nil, badArgs("%v", err)
 			}
 		}

@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/cmd/internal/support/connect"
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -78,7 +78,7 @@ type dcAccount struct {
 }
 
 func linkAccount(dc string, writer bool, keys []string) dcAccount {
-	a := prefixRole{name: linkstate.ReaderRole + dc, read: append([]string{discovery.Prefix}, keys...)}
+	a := prefixRole{name: linkstate.ReaderRole + dc, read: append([]string{registry.Prefix}, keys...)}
 	if writer {
 		a = prefixRole{name: linkstate.WriterRole + dc, read: []string{linkstate.IdentityPrefix}, write: append([]string{linkstate.Root(dc), linkstate.StateRoot(dc)}, keys...)}
 	}

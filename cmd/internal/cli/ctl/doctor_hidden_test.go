@@ -6,16 +6,16 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cmd/internal/inspect"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/diagnosis/doctor"
 	"github.com/musterhq/muster/internal/diagnosis/problem"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
 func TestDoctorCountsTheCriticalProblemsThatTheUserMayNotSee(t *testing.T) {
 	t.Parallel()
 	f := newRegistryFixture(t)
-	f.add("payroll", "h1", discovery.StatusCritical)
+	f.add("payroll", "h1", registry.StatusCritical)
 	f.enableUsers()
 
 	var cases sync.WaitGroup // each case waits for scrapeInterval, so they run concurrently

@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cmd/internal/inspect"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/diagnosis/problem"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
@@ -19,8 +19,10 @@ import (
 func TestDoctorListsServiceProblemsAndFailsOnlyIfAsked(t *testing.T) {
 	t.Parallel()
 	cluster := mustertest.Start(t, 1, "--unsafe-no-fsync")
-	in := discovery.Instance{NS: "default", Svc: "web", ID: "a", Endpoints: []discovery.Endpoint{{Addr: "127.0.0.1", Port: 80}}}
-	health := discovery.Health{Status: discovery.StatusCritical, Reason: "503 no \x1b[2Jdatabase"}
+	in := registry.Instance{
+		NS: "default", Svc: "web", ID: "a", Endpoints: []registry.Endpoint{{Addr: "127.0.0.1", Port: 80}},
+	}
+	health := registry.Health{Status: registry.StatusCritical, Reason: "503 no \x1b[2Jdatabase"}
 	if _, err := cluster.Client().Txn(t.Context(), sdk.Txn{Then: []sdk.Op{
 		sdk.OpPut(in.Ref().InstanceKey(), in.Encode()), sdk.OpPut(in.Ref().HealthKey(), health.Encode()),
 	}}); err != nil {

@@ -5,18 +5,18 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/verdict"
 	"github.com/musterhq/muster/sdk"
 )
 
 // warnOfDrainedInstances warns of each service of the drained instances that has no healthy one
 // left. It reads only those services, and skips the ones that the user may not read.
-func (v *invocation) warnOfDrainedInstances(ctx context.Context, store discovery.Store, drained []discovery.Ref) {
-	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: serviceReader{store}, Workers: true})
-	isDrained := func(rec discovery.Record) bool { return slices.Contains(drained, rec.Ref) }
+func (v *invocation) warnOfDrainedInstances(ctx context.Context, store registry.Store, drained []registry.Ref) {
+	reg := registry.New(registry.Config{Store: serviceReader{store}, Workers: true})
+	isDrained := func(rec registry.Record) bool { return slices.Contains(drained, rec.Ref) }
 	checked := map[string]bool{}
 	for _, ref := range drained {
 		name := serviceOfRef(ref)
@@ -25,7 +25,7 @@ func (v *invocation) warnOfDrainedInstances(ctx context.Context, store discovery
 		}
 		checked[name] = true
 
-		records, _, err := registry.List(ctx, ref.NS, ref.Svc)
+		records, _, err := reg.List(ctx, ref.NS, ref.Svc)
 		if err == nil {
 			v.warnIfNoneHealthy(name, records, isDrained)
 		} else if !errors.Is(err, sdk.ErrPermissionDenied) {
@@ -35,10 +35,10 @@ func (v *invocation) warnOfDrainedInstances(ctx context.Context, store discovery
 }
 
 // warnOfDrainedNode warns of each service on a node that has no healthy instance elsewhere.
-func (v *invocation) warnOfDrainedNode(records []discovery.Record, node string) {
-	isDrained := func(rec discovery.Record) bool { return rec.Instance.Node == node }
+func (v *invocation) warnOfDrainedNode(records []registry.Record, node string) {
+	isDrained := func(rec registry.Record) bool { return rec.Instance.Node == node }
 	var names []string
-	byService := map[string][]discovery.Record{}
+	byService := map[string][]registry.Record{}
 	for _, rec := range records {
 		name := serviceOfRef(rec.Ref)
 		byService[name] = append(byService[name], rec)
@@ -54,11 +54,11 @@ func (v *invocation) warnOfDrainedNode(records []discovery.Record, node string) 
 
 // warnIfNoneHealthy warns unless a healthy instance of a service can take over from the drained
 // ones. A worker gets no traffic, so it can replace only another worker.
-func (v *invocation) warnIfNoneHealthy(name string, records []discovery.Record, isDrained func(discovery.Record) bool) {
-	needsTraffic := slices.ContainsFunc(records, func(rec discovery.Record) bool {
+func (v *invocation) warnIfNoneHealthy(name string, records []registry.Record, isDrained func(registry.Record) bool) {
+	needsTraffic := slices.ContainsFunc(records, func(rec registry.Record) bool {
 		return isDrained(rec) && !rec.Instance.Worker
 	})
-	left := slices.DeleteFunc(slices.Clone(records), func(rec discovery.Record) bool {
+	left := slices.DeleteFunc(slices.Clone(records), func(rec registry.Record) bool {
 		return isDrained(rec) || (needsTraffic && rec.Instance.Worker)
 	})
 	if state := verdict.OfRecords(left, 0); state != verdict.Healthy && state != verdict.Degraded {
@@ -67,14 +67,14 @@ func (v *invocation) warnIfNoneHealthy(name string, records []discovery.Record, 
 }
 
 // serviceOfRef returns the name of an instance's service, as commands accept it.
-func serviceOfRef(ref discovery.Ref) string {
+func serviceOfRef(ref registry.Ref) string {
 	return hostrecord.ServiceName(ref.NS, ref.Svc)
 }
 
 // A serviceReader lets a user who may read only a service's own keys list its instances. It treats
 // the hosts' drains and the suspect leases as absent if the user may not read them. That can only
 // make an instance look healthier, so it causes no false warning.
-type serviceReader struct{ discovery.Store }
+type serviceReader struct{ registry.Store }
 
 func (s serviceReader) Get(ctx context.Context, key string, opts ...sdk.Option) (sdk.GetResult, error) {
 	res, err := s.Store.Get(ctx, key, opts...)

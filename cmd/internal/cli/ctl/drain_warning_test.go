@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -25,14 +25,14 @@ func newRegistryFixture(t *testing.T) registryFixture {
 }
 
 // add stores an instance that is named after its host. It is a worker if that name begins with "w".
-func (f registryFixture) add(service, node string, status discovery.Status) {
+func (f registryFixture) add(service, node string, status registry.Status) {
 	f.t.Helper()
-	ns, svc, _ := discovery.ParseService(service)
-	in := discovery.Instance{NS: ns, Svc: svc, ID: node, Node: node, Worker: strings.HasPrefix(node, "w")}
+	ns, svc, _ := registry.ParseService(service)
+	in := registry.Instance{NS: ns, Svc: svc, ID: node, Node: node, Worker: strings.HasPrefix(node, "w")}
 	if !in.Worker {
-		in.Endpoints = []discovery.Endpoint{{Addr: "127.0.0.1", Port: 80}}
+		in.Endpoints = []registry.Endpoint{{Addr: "127.0.0.1", Port: 80}}
 	}
-	health := discovery.Health{Status: status}
+	health := registry.Health{Status: status}
 	if _, err := f.client.Txn(f.t.Context(), sdk.Txn{Then: []sdk.Op{
 		sdk.OpPut(in.Ref().InstanceKey(), in.Encode()), sdk.OpPut(in.Ref().HealthKey(), health.Encode()),
 	}}); err != nil {
@@ -78,9 +78,9 @@ func (f registryFixture) expectWarnings(args string, services ...string) {
 
 func TestDrainsWarnOfServicesLeftWithoutAHealthyInstance(t *testing.T) {
 	t.Parallel()
-	const passing, warning, critical = discovery.StatusPassing, discovery.StatusWarning, discovery.StatusCritical
+	const passing, warning, critical = registry.StatusPassing, registry.StatusWarning, registry.StatusCritical
 	f := newRegistryFixture(t)
-	for service, instances := range map[string]map[string]discovery.Status{
+	for service, instances := range map[string]map[string]registry.Status{
 		"db.shop": {"h1": passing},
 		"jobs":    {"w1": passing, "w2": passing},
 		"mail":    {"h1": passing, "h2": critical},
@@ -114,9 +114,9 @@ func TestDrainsWarnOfServicesLeftWithoutAHealthyInstance(t *testing.T) {
 func TestDrainWarnsOnlyOfServicesThatTheUserMayRead(t *testing.T) {
 	t.Parallel()
 	f := newRegistryFixture(t)
-	f.add("web", "h1", discovery.StatusPassing)
-	f.add("db", "h1", discovery.StatusPassing)
-	web, db := discovery.Ref{NS: "default", Svc: "web"}, discovery.Ref{NS: "default", Svc: "db", ID: "h1"}
+	f.add("web", "h1", registry.StatusPassing)
+	f.add("db", "h1", registry.StatusPassing)
+	web, db := registry.Ref{NS: "default", Svc: "web"}, registry.Ref{NS: "default", Svc: "db", ID: "h1"}
 	f.enableUsers("read "+web.InstanceKey(), "read "+web.HealthKey(), "readwrite "+web.OverrideKey(),
 		"read "+db.InstanceKey(), "readwrite "+db.OverrideKey())
 	f.expectWarnings("--user ann:ann service drain db/h1 web/h1", "web")
@@ -124,7 +124,7 @@ func TestDrainWarnsOnlyOfServicesThatTheUserMayRead(t *testing.T) {
 
 // A keyCounter counts the keys that are read through it.
 type keyCounter struct {
-	discovery.Store
+	registry.Store
 	keys int
 }
 
@@ -138,10 +138,10 @@ func TestDrainWarningReadsOnlyItsService(t *testing.T) {
 	t.Parallel()
 	f := newRegistryFixture(t)
 	for _, service := range []string{"web", "web2", "web.shop", "db"} {
-		f.add(service, "h1", discovery.StatusPassing)
+		f.add(service, "h1", registry.StatusPassing)
 	}
-	store, ref := &keyCounter{Store: f.client}, discovery.Ref{NS: "default", Svc: "web", ID: "h1"}
-	(&invocation{err: io.Discard}).warnOfDrainedInstances(t.Context(), store, []discovery.Ref{ref, ref})
+	store, ref := &keyCounter{Store: f.client}, registry.Ref{NS: "default", Svc: "web", ID: "h1"}
+	(&invocation{err: io.Discard}).warnOfDrainedInstances(t.Context(), store, []registry.Ref{ref, ref})
 	if store.keys != 2 {
 		t.Errorf("read %d keys, want the instance and its health", store.keys)
 	}
@@ -150,12 +150,12 @@ func TestDrainWarningReadsOnlyItsService(t *testing.T) {
 func TestStoppedInstanceIsDrainedAgainByCommandAndOverHTTP(t *testing.T) {
 	t.Parallel()
 	f := newRegistryFixture(t)
-	f.add("db", "h1", discovery.StatusPassing)
+	f.add("db", "h1", registry.StatusPassing)
 	f.run("service drain db/h1 --for 1m", 0)
 	f.run("service deregister db/h1", 0)
 	f.run("service drain db/h1 --for 1h --reason longer", 0)
 	f.run("service drain db/h2", exitError)
-	key := discovery.Ref{NS: "default", Svc: "db", ID: "h1"}.OverrideKey()
+	key := registry.Ref{NS: "default", Svc: "db", ID: "h1"}.OverrideKey()
 	if stdout, _ := f.run("get "+key, 0); !strings.Contains(stdout, "longer") {
 		t.Errorf("the drain was not replaced: %s", stdout)
 	}

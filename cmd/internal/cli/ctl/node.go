@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/sdk"
 )
@@ -46,10 +46,10 @@ func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Cl
 		}
 		// List the instances as they were just before the change. They may be gone by now, because
 		// draining deregisters instances if the store is full.
-		registry := discovery.NewRegistry(discovery.RegistryConfig{Store: client, Workers: true})
-		records, _, err := registry.ListAt(changeCtx, "", "", max(0, c.rev-1))
+		reg := registry.New(registry.Config{Store: client, Workers: true})
+		records, _, err := reg.ListAt(changeCtx, "", "", max(0, c.rev-1))
 		if errors.Is(err, sdk.ErrCompacted) {
-			records, _, err = registry.List(changeCtx, "", "")
+			records, _, err = reg.List(changeCtx, "", "")
 		}
 		if err != nil {
 			return err
@@ -57,7 +57,7 @@ func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Cl
 		if name == "drain" {
 			v.warnOfDrainedNode(records, node)
 		}
-		records = slices.DeleteFunc(records, func(rec discovery.Record) bool { return rec.Instance.Worker })
+		records = slices.DeleteFunc(records, func(rec registry.Record) bool { return rec.Instance.Worker })
 		seen := map[string]bool{}
 		var services []string
 		for _, rec := range records {
@@ -97,11 +97,11 @@ A host can be drained before it registers. With --wait, the command then stores 
 because the name may be mistyped.`,
 		Example: `  muster ctl node drain h12 --for 2h --reason "new kernel" --wait && reboot`,
 	}, func(ctx context.Context, c *sdk.Client, node string) (change, error) {
-		o := discovery.Override{Admin: discovery.AdminDrain}
+		o := registry.Override{Admin: registry.AdminDrain}
 		if maintenance {
-			o.Admin = discovery.AdminMaintenance
+			o.Admin = registry.AdminMaintenance
 		}
-		return overrideChange(discovery.SetNodeOverride(ctx, c, node, d.override(o), d.duration))
+		return overrideChange(registry.SetNodeOverride(ctx, c, node, d.override(o), d.duration))
 	})
 	d.addFlags(cmd.Flags())
 	cmd.Flags().BoolVar(&maintenance, "maintenance", false, "set the status of the host's instances to MAINTENANCE instead of DRAINING")
@@ -116,8 +116,8 @@ func nodeResumeCommand(g *globals) *cobra.Command {
 		Long:    `End the drain or maintenance of a host. Overrides on individual instances are not affected.`,
 		Example: `  muster ctl node resume h12`,
 	}, func(ctx context.Context, c *sdk.Client, node string) (change, error) {
-		author := d.override(discovery.Override{})
-		rev, err := discovery.EndNodeOverride(ctx, c, node, author.By, author.Reason)
+		author := d.override(registry.Override{})
+		rev, err := registry.EndNodeOverride(ctx, c, node, author.By, author.Reason)
 		return resumeChange(rev), invalidAsUsage(err)
 	})
 	d.addAuthorFlags(cmd.Flags())

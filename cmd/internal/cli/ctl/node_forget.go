@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/internal/registry/forget"
 	"github.com/musterhq/muster/internal/registry/verdict"
@@ -69,7 +69,7 @@ policy --min-healthy, are not affected and keep the service down.`,
 			if len(args) != 1 {
 				return nil, badArgs("service forget needs one argument, the service's name")
 			}
-			ns, name, err := discovery.ParseService(qualifyService(args[0], namespace))
+			ns, name, err := registry.ParseService(qualifyService(args[0], namespace))
 			if err != nil {
 				return nil, badArgs("%s: %v", args[0], err)
 			}
@@ -90,12 +90,12 @@ policy --min-healthy, are not affected and keep the service down.`,
 
 // warnStillDown says why a forgotten service remains a problem, if it does and the user may know.
 func (v *invocation) warnStillDown(ctx context.Context, ns, name string) {
-	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: v.client, Workers: true})
-	records, _, err := registry.List(ctx, ns, name)
+	reg := registry.New(registry.Config{Store: v.client, Workers: true})
+	records, _, err := reg.List(ctx, ns, name)
 	if err != nil {
 		return
 	}
-	policy, _, _ := registry.GetService(ctx, ns, name)
+	policy, _, _ := reg.GetService(ctx, ns, name)
 	count := countConditions(records)[catalog.ServiceName{NS: ns, Name: name}]
 
 	switch service := hostrecord.ServiceName(ns, name); {

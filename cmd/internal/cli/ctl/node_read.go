@@ -6,12 +6,12 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/client/paging"
 	"github.com/musterhq/muster/internal/diagnosis/hosts"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/keyspace/suspicion"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -20,7 +20,7 @@ import (
 type hostReading struct {
 	hosts.Source
 	rev       int64
-	instances []discovery.Record // including workers
+	instances []registry.Record // including workers
 	// instancesErr and recordsErr are set if the user may not read the instances or the records.
 	instancesErr, recordsErr error
 }
@@ -28,7 +28,7 @@ type hostReading struct {
 // readHosts reads the instances and the record of one host, or of all hosts if node is empty. It
 // fails for lack of permission only if the user may read neither.
 func readHosts(ctx context.Context, c *sdk.Client, node string) (r hostReading, err error) {
-	r.instances, r.rev, err = discovery.NewRegistry(discovery.RegistryConfig{Store: c, Workers: true}).List(ctx, "", "")
+	r.instances, r.rev, err = registry.New(registry.Config{Store: c, Workers: true}).List(ctx, "", "")
 	if errors.Is(err, sdk.ErrPermissionDenied) {
 		r.instances, r.instancesErr = nil, err
 	} else if err != nil {
@@ -37,7 +37,9 @@ func readHosts(ctx context.Context, c *sdk.Client, node string) (r hostReading, 
 	from, end := hostrecord.HostPrefix, sdk.PrefixEnd(hostrecord.HostPrefix)
 	if node != "" {
 		from, end = hostrecord.HostKey(node), hostrecord.HostKey(node)+"\x00"
-		r.instances = slices.DeleteFunc(r.instances, func(rec discovery.Record) bool { return rec.Instance.Node != node })
+		r.instances = slices.DeleteFunc(r.instances, func(rec registry.Record) bool {
+			return rec.Instance.Node != node
+		})
 	}
 	r.Registry = catalog.FromRecords(r.rev, r.instances)
 	err = r.scan(ctx, c, from, end, func(kv sdk.KV) {
@@ -83,8 +85,8 @@ func (r *hostReading) readLeases(ctx context.Context, c *sdk.Client) error {
 	for _, rec := range r.instances {
 		exists[rec.Lease] = rec.Lease != 0
 	}
-	err := r.scan(ctx, c, discovery.SuspectMark, sdk.PrefixEnd(discovery.SuspectMark), func(kv sdk.KV) {
-		if id, ok := discovery.ParseSuspect(kv.Key); ok {
+	err := r.scan(ctx, c, registry.SuspectMark, sdk.PrefixEnd(registry.SuspectMark), func(kv sdk.KV) {
+		if id, ok := registry.ParseSuspect(kv.Key); ok {
 			suspect[id] = !suspicion.Decode(kv.Value).Early
 		}
 	})

@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/diagnosis/hosts"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/checkreason"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/sdk"
@@ -69,7 +69,11 @@ func (v *invocation) showNode(ctx context.Context, c *sdk.Client, name string) (
 		r.Missing = append(r.Missing, "you may not read the host records under "+hostrecord.HostPrefix)
 	}
 	if in.instancesErr != nil {
-		r.Missing = append(r.Missing, "listing the instances with their health and overrides needs read permission for the whole prefix "+discovery.Prefix)
+		r.Missing = append(
+			r.Missing,
+			"listing the instances with their health and overrides needs read permission for the whole prefix "+
+				registry.Prefix,
+		)
 	}
 	if id := v.hostIdentity(ctx, name); id != nil {
 		r.Identity, in.Identity = new(newIdentityRow(id)), func(string) *enroll.Identity { return id }
@@ -80,7 +84,7 @@ func (v *invocation) showNode(ctx context.Context, c *sdk.Client, name string) (
 	} else if !ok {
 		return r, &failure{code: exitError, text: fmt.Sprintf("there is no host %q", name), hint: "'node list --all' shows the hosts, and 'explain node' shows whether a host was forgotten"}
 	}
-	override, err := c.Get(ctx, discovery.NodeOverrideKey(name), sdk.WithRev(in.rev))
+	override, err := c.Get(ctx, registry.NodeOverrideKey(name), sdk.WithRev(in.rev))
 	if err != nil && !errors.Is(err, sdk.ErrPermissionDenied) {
 		return r, err
 	}

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -39,7 +39,10 @@ func TestHostsAreListedShownAndForgotten(t *testing.T) {
 	}
 	lease, then := grant(), time.Now()
 	for node, svc := range map[string]string{"old": "db", "busy": "web"} {
-		in := discovery.Instance{NS: "default", Svc: svc, ID: node, Node: node, Owner: node, Endpoints: []discovery.Endpoint{{Addr: "127.0.0.9", Port: 80}}}
+		in := registry.Instance{
+			NS: "default", Svc: svc, ID: node, Node: node, Owner: node,
+			Endpoints: []registry.Endpoint{{Addr: "127.0.0.9", Port: 80}},
+		}
 		put(in.Ref().InstanceKey(), in.Encode(), sdk.WithLease(lease))
 	}
 	for name, h := range map[string]hostrecord.Host{
@@ -99,7 +102,7 @@ func TestHostsAreListedShownAndForgotten(t *testing.T) {
 	}
 	expect("--user ann:ann node show busy", 0, "web/busy", "you may not read the host records")
 	expect("--user ann:ann node show idle", exitError, "cannot tell")
-	expect("--user root:root role grant-permission ann readwrite "+discovery.NodeOverrideKey("")+" --prefix", 0)
+	expect("--user root:root role grant-permission ann readwrite "+registry.NodeOverrideKey("")+" --prefix", 0)
 	expect("--user ann:ann node drain bsuy --wait", exitError, "cannot tell")
 	expect("--user ann:ann node forget pod", exitError, "permission denied", hostrecord.HostPrefix)
 

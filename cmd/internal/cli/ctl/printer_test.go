@@ -17,9 +17,9 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func printed(t *testing.T, format string, r result) string {
@@ -202,7 +202,9 @@ func FuzzWords(f *testing.F) {
 func TestAllFormatsEscapeUserText(t *testing.T) {
 	say := func(s string) []result {
 		kv := &mvccpb.KeyValue{Key: []byte(s), Value: []byte(s)}
-		instance := instanceLine{ID: s, Status: s, Node: s, Endpoints: []string{s}, Reason: s, Health: &discovery.Health{Reason: s}}
+		instance := instanceLine{
+			ID: s, Status: s, Node: s, Endpoints: []string{s}, Reason: s, Health: &registry.Health{Reason: s},
+		}
 		return []result{
 			membersResult{&pb.MemberListResponse{Members: []*pb.Member{{ID: 1, Name: s, PeerURLs: []string{s}, ClientURLs: []string{s}}}}},
 			healthResult{{Endpoint: s, Error: s, Took: "1s"}, {Endpoint: s, Took: "1s"}},

@@ -16,9 +16,9 @@ import (
 	"github.com/musterhq/muster/cmd/internal/inspect/explain"
 	"github.com/musterhq/muster/cmd/internal/support/columns"
 	"github.com/musterhq/muster/core/history"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/checkreason"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
@@ -146,11 +146,11 @@ func BenchmarkInstanceList(b *testing.B) {
 	r := serviceResult{Instances: make([]instanceLine, 100_000)}
 	for i := range r.Instances {
 		l := instanceLine{
-			ID: fmt.Sprint("web-", i), Status: discovery.StatusPassing.String(), Node: fmt.Sprint("h", i/10),
+			ID: fmt.Sprint("web-", i), Status: registry.StatusPassing.String(), Node: fmt.Sprint("h", i/10),
 			Endpoints: []string{fmt.Sprintf("http://10.%d.%d.%d:8080", i>>16, i>>8&255, i&255)},
 		}
 		if i%10 == 0 {
-			l.Status, l.Reason = discovery.StatusCritical.String(), "503 from "+l.Endpoints[0]+": 数据库连接失败"
+			l.Status, l.Reason = registry.StatusCritical.String(), "503 from "+l.Endpoints[0]+": 数据库连接失败"
 		}
 		r.Instances[i] = l
 	}

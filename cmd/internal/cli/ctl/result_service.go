@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/verdict"
 )
 
@@ -158,28 +158,28 @@ func (r servicesResult) table() (header []string, rows [][]string) {
 type instanceLine struct {
 	condition verdict.Condition
 
-	ID        string              `json:"id"`
-	Status    string              `json:"status"`
-	Serving   bool                `json:"serving"`
-	Node      string              `json:"node,omitempty"`
-	Endpoints []string            `json:"endpoints"`
-	Reason    string              `json:"reason,omitempty"`
-	Lease     int64               `json:"lease,omitempty"`
-	Revision  int64               `json:"mod_revision"`
-	Record    *discovery.Instance `json:"record,omitempty"`
-	Health    *discovery.Health   `json:"health,omitempty"`
-	Override  *discovery.Override `json:"override,omitempty"`
+	ID        string             `json:"id"`
+	Status    string             `json:"status"`
+	Serving   bool               `json:"serving"`
+	Node      string             `json:"node,omitempty"`
+	Endpoints []string           `json:"endpoints"`
+	Reason    string             `json:"reason,omitempty"`
+	Lease     int64              `json:"lease,omitempty"`
+	Revision  int64              `json:"mod_revision"`
+	Record    *registry.Instance `json:"record,omitempty"`
+	Health    *registry.Health   `json:"health,omitempty"`
+	Override  *registry.Override `json:"override,omitempty"`
 }
 
 // newInstanceLine describes a record. An unreadable record is shown as not serving, with the error
 // as the reason. selected, which may be nil, is the record's view in a catalog.
-func newInstanceLine(rec discovery.Record, selected *catalog.InstanceView) instanceLine {
+func newInstanceLine(rec registry.Record, selected *catalog.InstanceView) instanceLine {
 	l := instanceLine{ID: rec.Ref.ID, Lease: rec.Lease, Revision: rec.Rev, Endpoints: []string{}}
 	if rec.Err != nil {
-		l.Status, l.Reason, l.condition = discovery.StatusUnknown.String(), rec.Err.Error(), verdict.Failing
+		l.Status, l.Reason, l.condition = registry.StatusUnknown.String(), rec.Err.Error(), verdict.Failing
 		return l
 	}
-	status := discovery.Effective(&rec.Instance, rec.Health, rec.Override, rec.Suspect)
+	status := registry.Effective(&rec.Instance, rec.Health, rec.Override, rec.Suspect)
 	l.Status, l.Serving, l.Node = status.String(), status.Serving() && selected != nil && selected.Serving, rec.Instance.Node
 	l.condition = verdict.ConditionOf(status, rec.Override)
 	l.Record, l.Health, l.Override = &rec.Instance, rec.Health, rec.Override
@@ -199,7 +199,7 @@ func newInstanceLine(rec discovery.Record, selected *catalog.InstanceView) insta
 }
 
 // newInstanceLines describes the records, which must include all instances of their services.
-func newInstanceLines(records []discovery.Record) []instanceLine {
+func newInstanceLines(records []registry.Record) []instanceLine {
 	snap, lines := catalog.FromRecords(0, records), make([]instanceLine, len(records))
 	for i, rec := range records {
 		lines[i] = newInstanceLine(rec, snap.Instance(rec.Ref.NS, rec.Ref.Svc, rec.Ref.ID))
@@ -208,14 +208,14 @@ func newInstanceLines(records []discovery.Record) []instanceLine {
 }
 
 type serviceResult struct {
-	Revision  int64              `json:"revision"`
-	Namespace string             `json:"namespace"`
-	Name      string             `json:"name"`
-	Policy    *discovery.Service `json:"policy,omitempty"`
-	Instances []instanceLine     `json:"instances"`
+	Revision  int64             `json:"revision"`
+	Namespace string            `json:"namespace"`
+	Name      string            `json:"name"`
+	Policy    *registry.Service `json:"policy,omitempty"`
+	Instances []instanceLine    `json:"instances"`
 	// Notes holds a note for each instance that an operator has deregistered or resumed. It is
 	// keyed by instance ID.
-	Notes map[string]discovery.Note `json:"notes,omitempty"`
+	Notes map[string]registry.Note `json:"notes,omitempty"`
 	// Protected has the same meaning as in serviceLine.
 	Protected bool `json:"protected,omitempty"`
 

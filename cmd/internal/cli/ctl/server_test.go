@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -386,25 +386,27 @@ func alive(pid int) bool {
 }
 
 func testServices(t *testing.T, client *sdk.Client, endpoint string) {
-	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: client})
-	instance := func(svc, id string, state discovery.State) discovery.Instance {
-		return discovery.Instance{
+	reg := registry.New(registry.Config{Store: client})
+	instance := func(svc, id string, state registry.State) registry.Instance {
+		return registry.Instance{
 			ID: id, Svc: svc, Node: "n1", State: state, Owner: "test",
-			Endpoints: []discovery.Endpoint{{Name: "http", Addr: "10.0.0.7", Port: 8080}, {Name: "admin", Addr: "fd00::7", Port: 9090}},
+			Endpoints: []registry.Endpoint{
+				{Name: "http", Addr: "10.0.0.7", Port: 8080}, {Name: "admin", Addr: "fd00::7", Port: 9090},
+			},
 		}
 	}
-	critical := discovery.Health{Status: discovery.StatusCritical, Reason: "connection refused"}
-	err := registry.Register(t.Context(), 0,
-		discovery.Registration{Instance: instance("web", "a", discovery.StateUp)},
-		discovery.Registration{Instance: instance("web", "b", discovery.StateUp), Health: &critical},
-		discovery.Registration{Instance: instance("web", "c", discovery.StateDraining)})
+	critical := registry.Health{Status: registry.StatusCritical, Reason: "connection refused"}
+	err := reg.Register(t.Context(), 0,
+		registry.Registration{Instance: instance("web", "a", registry.StateUp)},
+		registry.Registration{Instance: instance("web", "b", registry.StateUp), Health: &critical},
+		registry.Registration{Instance: instance("web", "c", registry.StateDraining)})
 	if err == nil {
-		other := instance("api", "x", discovery.StateUp)
+		other := instance("api", "x", registry.StateUp)
 		other.NS = "shop"
-		err = registry.Register(t.Context(), 0, discovery.Registration{Instance: other})
+		err = reg.Register(t.Context(), 0, registry.Registration{Instance: other})
 	}
 	if err == nil {
-		err = registry.PutService(t.Context(), discovery.Service{NS: "shop", Name: "empty"})
+		err = reg.PutService(t.Context(), registry.Service{NS: "shop", Name: "empty"})
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -11,11 +11,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/verdict"
 	"github.com/musterhq/muster/sdk"
 )
@@ -77,18 +77,18 @@ func (s *serviceLine) count(l instanceLine) {
 		s.Original = cmp.Or(s.Original, l.Record.GivenName())
 	}
 	switch l.Status {
-	case discovery.StatusPassing.String():
+	case registry.StatusPassing.String():
 		s.Passing++
-	case discovery.StatusWarning.String():
+	case registry.StatusWarning.String():
 		s.Warning++
-	case discovery.StatusCritical.String():
+	case registry.StatusCritical.String():
 		s.Critical++
-	case discovery.StatusSuspect.String():
+	case registry.StatusSuspect.String():
 		s.Suspect++
 	}
 	if l.Serving {
 		s.Serving++
-	} else if l.Status == discovery.StatusStarting.String() && s.Waiting == "" {
+	} else if l.Status == registry.StatusStarting.String() && s.Waiting == "" {
 		s.Waiting = l.ID + ": " + l.Reason
 	}
 }
@@ -96,19 +96,19 @@ func (s *serviceLine) count(l instanceLine) {
 // listServices returns the services with their instance counts. It includes services that have no
 // instances, but have a policy or have vanished.
 func listServices(ctx context.Context, client *sdk.Client, namespace string, workers bool) (servicesResult, error) {
-	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: client, Workers: true})
-	records, rev, err := registry.List(ctx, namespace, "")
+	reg := registry.New(registry.Config{Store: client, Workers: true})
+	records, rev, err := reg.List(ctx, namespace, "")
 	if err != nil {
 		return servicesResult{}, err
 	}
 	conditions := countConditions(records) // workers count towards a minimum even if they are not listed
-	withWorkers := map[catalog.ServiceName][]discovery.Record{}
+	withWorkers := map[catalog.ServiceName][]registry.Record{}
 	for _, r := range records {
 		n := catalog.ServiceName{NS: r.Ref.NS, Name: r.Ref.Svc}
 		withWorkers[n] = append(withWorkers[n], r)
 	}
 	total := len(records)
-	records = slices.DeleteFunc(records, func(r discovery.Record) bool { return r.Instance.Worker && !workers })
+	records = slices.DeleteFunc(records, func(r registry.Record) bool { return r.Instance.Worker && !workers })
 	r := servicesResult{Revision: rev, Services: []serviceLine{}, hasHiddenWorkers: len(records) < total}
 	counts := make(map[[2]string]*serviceLine)
 	count := func(ns, name string) *serviceLine {
@@ -118,7 +118,7 @@ func listServices(ctx context.Context, client *sdk.Client, namespace string, wor
 		}
 		return counts[k]
 	}
-	byService := make(map[*serviceLine][]discovery.Record)
+	byService := make(map[*serviceLine][]registry.Record)
 	lines := newInstanceLines(records)
 	for start, i := 0, 0; i < len(records); i++ {
 		line := count(records[i].Ref.NS, records[i].Ref.Svc)
@@ -128,7 +128,7 @@ func listServices(ctx context.Context, client *sdk.Client, namespace string, wor
 		line.count(lines[i])
 		byService[line] = records[start : i+1]
 	}
-	prefix := discovery.ServiceKey(namespace, "")
+	prefix := registry.ServiceKey(namespace, "")
 	if namespace == "" {
 		prefix = strings.TrimSuffix(prefix, "/") // all namespaces
 	}
@@ -137,9 +137,9 @@ func listServices(ctx context.Context, client *sdk.Client, namespace string, wor
 		return servicesResult{}, err
 	}
 	for _, kv := range policies.KVs {
-		if kind, ref, err := discovery.ParseKey(kv.Key); err == nil && kind == discovery.KindService {
+		if kind, ref, err := registry.ParseKey(kv.Key); err == nil && kind == registry.KindService {
 			line := count(ref.NS, ref.Svc)
-			policy, err := discovery.DecodeService(ref.NS, ref.Svc, kv.Value)
+			policy, err := registry.DecodeService(ref.NS, ref.Svc, kv.Value)
 			line.Protected = err == nil && line.Critical > 0 && isProtected(policy, byService[line])
 			if policy.MinHealthy > 0 {
 				all := withWorkers[catalog.ServiceName{NS: ref.NS, Name: ref.Svc}]
@@ -166,12 +166,12 @@ func listServices(ctx context.Context, client *sdk.Client, namespace string, wor
 	return r, nil
 }
 
-func countConditions(records []discovery.Record) map[catalog.ServiceName]verdict.Count {
+func countConditions(records []registry.Record) map[catalog.ServiceName]verdict.Count {
 	counts := map[catalog.ServiceName]verdict.Count{}
 	for _, r := range records {
 		n := catalog.ServiceName{NS: r.Ref.NS, Name: r.Ref.Svc}
 		count := counts[n]
-		count[verdict.ConditionOf(discovery.Effective(&r.Instance, r.Health, r.Override, r.Suspect), r.Override)]++
+		count[verdict.ConditionOf(registry.Effective(&r.Instance, r.Health, r.Override, r.Suspect), r.Override)]++
 		counts[n] = count
 	}
 	return counts
@@ -203,7 +203,7 @@ func readVanished(
 
 // isProtected reports whether a service's protection threshold keeps its critical instances in
 // traffic.
-func isProtected(policy discovery.Service, records []discovery.Record) bool {
+func isProtected(policy registry.Service, records []registry.Record) bool {
 	return policy.ProtectThreshold > 0 && catalog.FromRecords(0, records).WithPolicy(policy).Service(policy.NS, policy.Name).Protected
 }
 
@@ -227,7 +227,7 @@ policy.`,
 			if len(args) != 1 {
 				return nil, badArgs("service show needs one argument, the service's name")
 			}
-			ns, name, err := discovery.ParseService(qualifyService(args[0], namespace))
+			ns, name, err := registry.ParseService(qualifyService(args[0], namespace))
 			if err != nil {
 				return nil, badArgs("%s: %v", args[0], err)
 			}
@@ -259,11 +259,11 @@ policy.`,
 
 // lastDeregistration describes the most recent manual deregistration, or returns "" if there is
 // none.
-func lastDeregistration(notes map[string]discovery.Note) string {
-	var last discovery.Note
+func lastDeregistration(notes map[string]registry.Note) string {
+	var last registry.Note
 	var lastID string
 	for id, n := range notes {
-		if n.Did == discovery.DidDeregister && n.AtUnixMS > last.AtUnixMS {
+		if n.Did == registry.DidDeregister && n.AtUnixMS > last.AtUnixMS {
 			last, lastID = n, id
 		}
 	}
@@ -274,20 +274,20 @@ func lastDeregistration(notes map[string]discovery.Note) string {
 }
 
 func showService(ctx context.Context, client *sdk.Client, namespace, name string, workers bool) (serviceResult, error) {
-	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: client, Workers: true})
-	all, rev, err := registry.List(ctx, namespace, name)
+	reg := registry.New(registry.Config{Store: client, Workers: true})
+	all, rev, err := reg.List(ctx, namespace, name)
 	if err != nil {
 		return serviceResult{}, err
 	}
 	r := serviceResult{Revision: rev, Namespace: namespace, Name: name}
-	if r.Notes, err = registry.Notes(ctx, namespace, name); err != nil {
+	if r.Notes, err = reg.Notes(ctx, namespace, name); err != nil {
 		return serviceResult{}, err
 	}
-	policy, ok, err := registry.GetService(ctx, namespace, name)
+	policy, ok, err := reg.GetService(ctx, namespace, name)
 	if err != nil {
 		return serviceResult{}, err
 	}
-	records := slices.DeleteFunc(slices.Clone(all), func(r discovery.Record) bool { return r.Instance.Worker })
+	records := slices.DeleteFunc(slices.Clone(all), func(r registry.Record) bool { return r.Instance.Worker })
 	if workers || (!ok && len(records) == 0) { // without its workers, such a service would seem not to exist
 		records = all
 	}

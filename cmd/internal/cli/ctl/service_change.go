@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/termescape"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -24,7 +24,7 @@ type overrideFlags struct {
 }
 
 func (d *overrideFlags) addFlags(fs *pflag.FlagSet) {
-	fs.DurationVar(&d.duration, "for", discovery.DefaultOverride, "how long the override lasts")
+	fs.DurationVar(&d.duration, "for", registry.DefaultOverride, "how long the override lasts")
 	d.addAuthorFlags(fs)
 }
 
@@ -34,7 +34,7 @@ func (d *overrideFlags) addAuthorFlags(fs *pflag.FlagSet) {
 }
 
 // override returns o with its author and reason filled in.
-func (d *overrideFlags) override(o discovery.Override) discovery.Override {
+func (d *overrideFlags) override(o registry.Override) registry.Override {
 	o.Reason, o.By = d.reason, d.by
 	if o.By == "" {
 		if u, err := user.Current(); err == nil {
@@ -68,7 +68,9 @@ func adviseInstance(v *invocation, args []string) string {
 
 // changeCommand completes cmd as a command that changes instances. The command calls the given
 // callback for each instance in its arguments, and prints the changes.
-func changeCommand(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Client, discovery.Ref) (change, error)) *cobra.Command {
+func changeCommand(
+	g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Client, registry.Ref) (change, error),
+) *cobra.Command {
 	var namespace string
 	var wait waitFlag
 	name := cmd.Name()
@@ -77,10 +79,10 @@ func changeCommand(g *globals, cmd *cobra.Command, do func(context.Context, *sdk
 		if len(args) == 0 {
 			return badArgs("service %s needs one or more instances in the form SERVICE/ID, such as web/web-1", name)
 		}
-		refs := make([]discovery.Ref, 0, len(args))
+		refs := make([]registry.Ref, 0, len(args))
 		for _, arg := range args {
 			service, id, _ := strings.Cut(arg, "/")
-			ref, err := discovery.ParseRef(qualifyService(service, namespace) + "/" + id)
+			ref, err := registry.ParseRef(qualifyService(service, namespace) + "/" + id)
 			if err != nil {
 				return &failure{code: exitArgs, text: fmt.Sprintf("%s: %v", arg, err), hint: adviseInstance(v, args)}
 			}
@@ -91,13 +93,13 @@ func changeCommand(g *globals, cmd *cobra.Command, do func(context.Context, *sdk
 			return err
 		}
 		var r changesResult
-		var changed []discovery.Ref
+		var changed []registry.Ref
 		var services []string
 		var rev int64
 		var failures []error
 		for i, ref := range refs {
 			c, err := do(changeCtx, client, ref)
-			if errors.Is(err, discovery.ErrNotRegistered) {
+			if errors.Is(err, registry.ErrNotRegistered) {
 				err = &failure{code: exitError, text: args[i] + " isn't registered", hint: "'service show' lists a service's instances", cause: err}
 			}
 			if name == "deregister" {
@@ -149,12 +151,12 @@ you may read that service.`,
 		Example: `  muster ctl service drain web/web-1 --for 30m --reason "new disk"
   muster ctl service drain web.shop/web-1 web.shop/web-2
   muster ctl service drain web/web-1 --wait && systemctl stop web`,
-	}, func(ctx context.Context, c *sdk.Client, ref discovery.Ref) (change, error) {
-		o := discovery.Override{Admin: discovery.AdminDrain}
+	}, func(ctx context.Context, c *sdk.Client, ref registry.Ref) (change, error) {
+		o := registry.Override{Admin: registry.AdminDrain}
 		if maintenance {
-			o.Admin = discovery.AdminMaintenance
+			o.Admin = registry.AdminMaintenance
 		}
-		return overrideChange(discovery.SetOverride(ctx, c, ref, d.override(o), d.duration))
+		return overrideChange(registry.SetOverride(ctx, c, ref, d.override(o), d.duration))
 	})
 	d.addFlags(cmd.Flags())
 	cmd.Flags().BoolVar(&maintenance, "maintenance", false, "set the status of the instances to MAINTENANCE instead of DRAINING")
@@ -170,11 +172,12 @@ func serviceWeightCommand(g *globals) *cobra.Command {
 		Long: `Override the traffic weight that instances registered with; the usual weight is 100. This replaces
 any earlier override, including a drain, and lasts until --for elapses or 'service resume' is run.`,
 		Example: `  muster ctl service weight web/web-1 --to 10 --for 2h --reason "canary"`,
-	}, func(ctx context.Context, c *sdk.Client, ref discovery.Ref) (change, error) {
+	}, func(ctx context.Context, c *sdk.Client, ref registry.Ref) (change, error) {
 		if weight == 0 {
 			return change{}, badArgs("service weight needs --to with a weight greater than 0; to stop all traffic to an instance, use 'service drain'")
 		}
-		return overrideChange(discovery.SetOverride(ctx, c, ref, d.override(discovery.Override{Weight: weight}), d.duration))
+		return overrideChange(registry.SetOverride(ctx, c, ref,
+			d.override(registry.Override{Weight: weight}), d.duration))
 	})
 	d.addFlags(cmd.Flags())
 	cmd.Flags().Uint32Var(&weight, "to", 0, "traffic weight, from 1 to 65535")
@@ -189,9 +192,9 @@ func serviceResumeCommand(g *globals) *cobra.Command {
 		Long: `Remove the overrides on instances, so that their registrations and health checks determine their
 traffic again.`,
 		Example: `  muster ctl service resume web/web-1`,
-	}, func(ctx context.Context, c *sdk.Client, ref discovery.Ref) (change, error) {
-		author := d.override(discovery.Override{})
-		rev, err := discovery.EndOverride(ctx, c, ref, author.By, author.Reason)
+	}, func(ctx context.Context, c *sdk.Client, ref registry.Ref) (change, error) {
+		author := d.override(registry.Override{})
+		rev, err := registry.EndOverride(ctx, c, ref, author.By, author.Reason)
 		return resumeChange(rev), invalidAsUsage(err)
 	})
 	d.addAuthorFlags(cmd.Flags())
@@ -207,25 +210,25 @@ func serviceDeregisterCommand(g *globals) *cobra.Command {
 abandoned instances. A running registrar registers its instance again, so use 'service drain' for
 such an instance. For a month afterwards, 'service show -w json' shows who removed it and why.`,
 		Example: `  muster ctl service deregister web/web-1 --reason "its host is gone"`,
-	}, func(ctx context.Context, c *sdk.Client, ref discovery.Ref) (change, error) {
-		author := d.override(discovery.Override{})
-		rev, err := discovery.Remove(ctx, c, ref, author.By, author.Reason)
+	}, func(ctx context.Context, c *sdk.Client, ref registry.Ref) (change, error) {
+		author := d.override(registry.Override{})
+		rev, err := registry.Remove(ctx, c, ref, author.By, author.Reason)
 		return change{"deregistered", rev}, invalidAsUsage(err)
 	})
 	d.addAuthorFlags(cmd.Flags())
 	return cmd
 }
 
-func overrideChange(d discovery.Decision, err error) (change, error) {
-	if errors.Is(err, discovery.ErrRemoved) {
+func overrideChange(d registry.Decision, err error) (change, error) {
+	if errors.Is(err, registry.ErrRemoved) {
 		return change{"deregistered, because the store is too full to save the override; once space is freed, the instance registers again and receives traffic, so repeat the command then", d.Rev}, nil
 	}
 	return change{formatOverride(d.Override), d.Rev}, invalidAsUsage(err)
 }
 
-// invalidAsUsage converts discovery.ErrInvalid into a usage error.
+// invalidAsUsage converts registry.ErrInvalid into a usage error.
 func invalidAsUsage(err error) error {
-	if errors.Is(err, discovery.ErrInvalid) {
+	if errors.Is(err, registry.ErrInvalid) {
 		return badArgs("%v", err)
 	}
 	return err
@@ -239,7 +242,7 @@ func resumeChange(rev int64) change {
 }
 
 // formatOverride returns a human-readable description of o.
-func formatOverride(o discovery.Override) string {
+func formatOverride(o registry.Override) string {
 	what := o.Admin
 	if o.Weight != 0 {
 		what = strings.TrimSpace(fmt.Sprintf("%s weight %d", what, o.Weight))

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -27,11 +27,13 @@ func TestServiceListRevealsSuspectAndVanishedEntries(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	in := discovery.Instance{NS: "default", Svc: "web", ID: "w1", Endpoints: []discovery.Endpoint{{Addr: "127.0.0.9", Port: 80}}}
+	in := registry.Instance{
+		NS: "default", Svc: "web", ID: "w1", Endpoints: []registry.Endpoint{{Addr: "127.0.0.9", Port: 80}},
+	}
 	since := hostrecord.Time(time.Now())
 	if _, err := c.Txn(ctx, sdk.Txn{Then: []sdk.Op{
 		sdk.OpPut(in.Ref().InstanceKey(), in.Encode(), sdk.WithLease(lease.ID)),
-		sdk.OpPut(fmt.Sprintf("%s%016x", discovery.SuspectMark, lease.ID), nil, sdk.WithLease(lease.ID)),
+		sdk.OpPut(fmt.Sprintf("%s%016x", registry.SuspectMark, lease.ID), nil, sdk.WithLease(lease.ID)),
 		sdk.OpPut(hostrecord.VanishedKey("shop", "cart"), hostrecord.Encode(hostrecord.Vanished{Since: since})),
 		sdk.OpPut(hostrecord.VanishedKey("shop", "junk"), []byte("{")),
 	}}); err != nil {
@@ -78,11 +80,11 @@ func TestServiceListAppliesOutagesAndMinimums(t *testing.T) {
 	expect("service list -w json", `"verdict":"down"`)
 	expect("service forget mail", "--min-healthy 0")
 
-	worker := discovery.Instance{NS: "default", Svc: "mail", ID: "a", Worker: true}
+	worker := registry.Instance{NS: "default", Svc: "mail", ID: "a", Worker: true}
 	put(worker.Ref().InstanceKey(), worker.Encode())
 	expect("service list -w json", `"verdict":"healthy"`)
 
-	drain := discovery.Override{Admin: discovery.AdminDrain}
+	drain := registry.Override{Admin: registry.AdminDrain}
 	put(worker.Ref().OverrideKey(), drain.Encode())
 	expect("service list -w json", `"verdict":"withdrawn"`)
 

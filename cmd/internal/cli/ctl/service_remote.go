@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/registry/verdict"
 	"github.com/musterhq/muster/sdk"
@@ -23,7 +23,7 @@ func (v *invocation) readCopy(ctx context.Context, dc string, svc catalog.Servic
 	if dc == "" {
 		return nil, nil
 	}
-	dc, err := discovery.ParseDC(dc)
+	dc, err := registry.ParseDC(dc)
 	if err != nil {
 		return nil, badArgs("--dc: %v", err)
 	}
@@ -43,7 +43,10 @@ func remoteInstances(s *catalog.ServiceView, workers bool) []instanceLine {
 	lines := []instanceLine{}
 	for _, i := range s.WithWorkers() {
 		if workers || !i.Instance.Worker {
-			lines = append(lines, newInstanceLine(discovery.Record{Ref: i.Instance.Ref(), Instance: i.Instance, Health: i.Health, Override: i.Override, Suspect: i.Suspect, Rev: i.Rev}, i))
+			lines = append(lines, newInstanceLine(registry.Record{
+				Ref: i.Instance.Ref(), Instance: i.Instance, Health: i.Health,
+				Override: i.Override, Suspect: i.Suspect, Rev: i.Rev,
+			}, i))
 		}
 	}
 	return lines
@@ -101,7 +104,7 @@ func (v *invocation) showServiceIn(ctx context.Context, dc, namespace, name stri
 }
 
 // noteFailover prints a note if lookups send the service's traffic to another data centre.
-func (v *invocation) noteFailover(ctx context.Context, policy discovery.Service) {
+func (v *invocation) noteFailover(ctx context.Context, policy registry.Service) {
 	route, err := v.readRoute(ctx, policy)
 	switch dc := route.Whole.DC; {
 	case err != nil:
@@ -117,8 +120,8 @@ func (v *invocation) noteFailover(ctx context.Context, policy discovery.Service)
 
 // readRoute reads a service's instances in this and the linked data centres, and applies the
 // service's failover policy.
-func (v *invocation) readRoute(ctx context.Context, policy discovery.Service) (catalog.Route, error) {
-	records, rev, err := discovery.NewRegistry(discovery.RegistryConfig{Store: v.client}).List(ctx, policy.NS, policy.Name)
+func (v *invocation) readRoute(ctx context.Context, policy registry.Service) (catalog.Route, error) {
+	records, rev, err := registry.New(registry.Config{Store: v.client}).List(ctx, policy.NS, policy.Name)
 	if err != nil {
 		return catalog.Route{}, err
 	}

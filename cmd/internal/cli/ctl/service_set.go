@@ -11,8 +11,8 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/settings"
 	"github.com/musterhq/muster/cmd/internal/support/help"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/parse"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func serviceSetCommand(g *globals) *cobra.Command {
@@ -49,7 +49,7 @@ show -w json' shows the policy.` + skipHelp + ` A new --reason counts as one.`,
 	fs.StringSliceVar(&s.Aliases, "alias", nil, "additional DNS names for the service, relative to the DNS zone")
 	fs.StringToStringVar(&s.Meta, "meta", nil, "arbitrary metadata, as KEY=VALUE,…")
 	fs.StringVar(&s.LBPolicy, "lb", "",
-		"how clients choose among the instances: "+strings.Join(discovery.LBPolicies, ", "))
+		"how clients choose among the instances: "+strings.Join(registry.LBPolicies, ", "))
 	fs.StringVar(&s.Affinity, "affinity", "",
 		"request attribute, such as a header name, to use as the hash key for --lb ring and --lb maglev")
 	fs.StringVar(&s.ExternalName, "external-name", "",
@@ -65,7 +65,7 @@ show -w json' shows the policy.` + skipHelp + ` A new --reason counts as one.`,
 		if len(args) != 1 {
 			return badArgs("service set needs one argument, the service's name")
 		}
-		ns, name, err := discovery.ParseService(qualifyService(args[0], namespace))
+		ns, name, err := registry.ParseService(qualifyService(args[0], namespace))
 		if err != nil {
 			return badArgs("%s: %v; to change the traffic weight of a single instance, use 'service weight'", args[0], err)
 		}
@@ -86,11 +86,11 @@ show -w json' shows the policy.` + skipHelp + ` A new --reason counts as one.`,
 			return err
 		}
 
-		author := d.override(discovery.Override{})
+		author := d.override(registry.Override{})
 		s.NS, s.Name, s.By, s.Reason = ns, name, author.By, author.Reason
 		difference, rev, err := v.settings().SetPolicy(changeCtx, s, dryRun)
 		if err != nil {
-			return withAdminHint(invalidAsUsage(err), "changing policies", discovery.ServiceKey(ns, name))
+			return withAdminHint(invalidAsUsage(err), "changing policies", registry.ServiceKey(ns, name))
 		}
 		v.warnUnlinked(changeCtx, s.Failover)
 

@@ -11,10 +11,10 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -48,11 +48,11 @@ func (l *linkTokenFlags) check(f *pflag.FlagSet, kind enroll.Kind) (err error) {
 	case l.dc == "":
 		return errLinkNeedsDC
 	}
-	if l.dc, err = discovery.ParseDC(l.dc); err != nil {
+	if l.dc, err = registry.ParseDC(l.dc); err != nil {
 		return badArgs("--dc: %v", err)
 	}
 	if l.ownDC != "" {
-		if l.ownDC, err = discovery.ParseDC(l.ownDC); err != nil {
+		if l.ownDC, err = registry.ParseDC(l.ownDC); err != nil {
 			return badArgs("--own-dc: %v", err)
 		}
 	}

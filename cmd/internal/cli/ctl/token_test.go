@@ -13,9 +13,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestALinksRoleIsShownWithItsEarlierGrants(t *testing.T) {
@@ -38,10 +38,10 @@ func TestServicesAreNamedAsUsersWriteThem(t *testing.T) {
 		"*.*":                 "*/*",
 		"Web, db.shop,web":    "default/web shop/db",
 		"*.shop,test/*":       "shop/* test/*",
-		"Web_API":             "default/" + discovery.Label("web_api"),
-		"web_api.shop":        "shop/" + discovery.Label("web_api"),
-		"com.example.billing": "default/" + discovery.Label("com.example.billing"),
-		"default/web.v1":      "default/" + discovery.Label("web.v1"),
+		"Web_API":             "default/" + registry.Label("web_api"),
+		"web_api.shop":        "shop/" + registry.Label("web_api"),
+		"com.example.billing": "default/" + registry.Label("com.example.billing"),
+		"default/web.v1":      "default/" + registry.Label("web.v1"),
 	} {
 		got, err := parseServicePatterns(strings.FieldsFunc(given, func(r rune) bool { return r == ',' }))
 		if err != nil || strings.Join(got, " ") != want {
@@ -123,7 +123,7 @@ func TestOnlyTokenCreationIsNotRepeatedAfterALostReply(t *testing.T) {
 func TestAgentTokenIsBoundToTheStoredName(t *testing.T) {
 	flags := tokenFlags{kind: "agent", name: "Web1.example.com", uses: 1, ttl: time.Hour}
 	req, err := flags.request(pflag.NewFlagSet("", pflag.ContinueOnError))
-	if want := discovery.Label(flags.name); err != nil || req.Name != want {
+	if want := registry.Label(flags.name); err != nil || req.Name != want {
 		t.Errorf("name = %q, %v; want %q", req.Name, err, want)
 	}
 }

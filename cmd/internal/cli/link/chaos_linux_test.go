@@ -13,7 +13,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/speed"
@@ -151,7 +151,7 @@ func runFaults(t *testing.T) [2][]time.Duration {
 	for _, l := range links {
 		to, from := l[0], l[1]
 		w.eventually(to.name+" has what "+from.name+" has", func() bool {
-			return maps.Equal(to.under(linkstate.Key(from.name, discovery.Prefix)), from.under(discovery.Prefix)) &&
+			return maps.Equal(to.under(linkstate.Key(from.name, registry.Prefix)), from.under(registry.Prefix)) &&
 				maps.Equal(to.under("/"+from.name+"/config/"), from.under("/config/"))
 		})
 	}
@@ -199,7 +199,7 @@ func (s *site) under(prefix string) map[string]string {
 func (s *site) churn(ctx context.Context) {
 	for ctx.Err() == nil {
 		n := rand.IntN(50)
-		ref, key := discovery.Ref{NS: "default", Svc: "job", ID: fmt.Sprint("job-", n)}, fmt.Sprint("/config/", n)
+		ref, key := registry.Ref{NS: "default", Svc: "job", ID: fmt.Sprint("job-", n)}, fmt.Sprint("/config/", n)
 		ops := append(registration("job", n, s.wan), sdk.OpPut(key, []byte(time.Now().String())))
 		if rand.IntN(2) == 0 {
 			ops = []sdk.Op{sdk.OpDelete(ref.InstanceKey()), sdk.OpDelete(ref.HealthKey()), sdk.OpDelete(key)}

@@ -11,11 +11,11 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/support/connect"
 	"github.com/musterhq/muster/cmd/internal/support/daemonid"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/identity/clientenv"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 	"github.com/musterhq/muster/internal/process/config"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
@@ -46,7 +46,7 @@ func bindVariables(f *pflag.FlagSet, getenv func(string) string) error {
 
 // loadSides completes and checks the access to both clusters, without contacting them.
 func (o *options) loadSides() error {
-	dc, err := discovery.ParseDC(o.shared.DC)
+	dc, err := registry.ParseDC(o.shared.DC)
 	if err != nil {
 		return err
 	}

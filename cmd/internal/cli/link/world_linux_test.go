@@ -12,7 +12,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 )
@@ -126,12 +126,15 @@ func (s *site) dig(name string) string {
 
 // registration returns the operations that write an instance and its health, as a registrar does.
 func registration(svc string, n int, addr string) []sdk.Op {
-	in := discovery.Instance{
+	in := registry.Instance{
 		Svc: svc, ID: fmt.Sprint(svc, "-", n), Node: fmt.Sprint("host-", n/20), Tags: []string{"v2"}, Owner: fmt.Sprint("host-", n/20), Epoch: 1,
-		StartUnixMS: time.Now().UnixMilli(), Endpoints: []discovery.Endpoint{{Name: "http", Addr: addr, Port: 8080}},
+		StartUnixMS: time.Now().UnixMilli(), Endpoints: []registry.Endpoint{{Name: "http", Addr: addr, Port: 8080}},
 	}
 	in.Normalize()
-	health := discovery.Health{Status: discovery.StatusPassing, SinceUnixMS: in.StartUnixMS, Checks: map[string]discovery.Status{"http": discovery.StatusPassing}}
+	health := registry.Health{
+		Status: registry.StatusPassing, SinceUnixMS: in.StartUnixMS,
+		Checks: map[string]registry.Status{"http": registry.StatusPassing},
+	}
 	return []sdk.Op{sdk.OpPut(in.Ref().InstanceKey(), in.Encode()), sdk.OpPut(in.Ref().HealthKey(), health.Encode())}
 }
 

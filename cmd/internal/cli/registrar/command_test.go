@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/registry"
 	testprogram "github.com/musterhq/muster/internal/testutil/program"
 	lib "github.com/musterhq/muster/registrar"
 )
@@ -313,7 +313,10 @@ func TestRunFlagsMakeAConfiguration(t *testing.T) {
 }
 
 func TestZeroValuesAndUpperCaseAreAccepted(t *testing.T) {
-	f := runFlags{name: "Web", ports: []string{"HTTP=8080"}, node: "H1", addr: "10.0.0.1", checks: []string{"HTTP:/healthz", "ttl:10"}, zero: discovery.Zeros{Priority: true}}
+	f := runFlags{
+		name: "Web", ports: []string{"HTTP=8080"}, node: "H1", addr: "10.0.0.1",
+		checks: []string{"HTTP:/healthz", "ttl:10"}, zero: registry.Zeros{Priority: true},
+	}
 	cfg, err := f.config()
 	if err == nil {
 		err = errors.Join(cfg.Normalize(), cfg.Validate())

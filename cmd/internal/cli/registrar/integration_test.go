@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 )
@@ -282,7 +282,7 @@ func TestRegistrationSurvivesServerRestartAndWipe(t *testing.T) {
 	launch(t, "registrar", webArgs(s)...)
 	const up = "h1-web=PASSING"
 	w.await(t, up, waitTimeout)
-	ref := discovery.Ref{NS: "default", Svc: "web", ID: "h1-web"}
+	ref := registry.Ref{NS: "default", Svc: "web", ID: "h1-web"}
 	for name, fault := range map[string]func() error{
 		"key deleted": func() error {
 			_, err := w.client.Delete(t.Context(), ref.InstanceKey())
@@ -296,7 +296,7 @@ func TestRegistrationSurvivesServerRestartAndWipe(t *testing.T) {
 			return errors.Join(err, w.client.Revoke(t.Context(), leases[0]))
 		},
 		"all keys deleted": func() error {
-			_, err := w.client.Delete(t.Context(), discovery.Prefix, sdk.WithPrefix())
+			_, err := w.client.Delete(t.Context(), registry.Prefix, sdk.WithPrefix())
 			return err
 		},
 	} {
@@ -331,11 +331,12 @@ func TestRegistrationSurvivesServerRestartAndWipe(t *testing.T) {
 func TestTheCatalogSurvivesCompactionWhileCutOff(t *testing.T) {
 	s := startServer(t)
 	client := s.open(t)
-	reg := discovery.NewRegistry(discovery.RegistryConfig{Store: client})
+	reg := registry.New(registry.Config{Store: client})
 	put := func(i int) {
 		t.Helper()
-		if err := reg.Register(t.Context(), 0, discovery.Registration{Instance: discovery.Instance{
-			ID: fmt.Sprintf("i%d", i), Svc: "web", Owner: "test", Endpoints: []discovery.Endpoint{{Name: "http", Addr: "10.0.0.1", Port: 80}},
+		if err := reg.Register(t.Context(), 0, registry.Registration{Instance: registry.Instance{
+			ID: fmt.Sprintf("i%d", i), Svc: "web", Owner: "test",
+			Endpoints: []registry.Endpoint{{Name: "http", Addr: "10.0.0.1", Port: 80}},
 		}}); err != nil {
 			t.Fatal(err)
 		}
@@ -360,7 +361,7 @@ func TestTheCatalogSurvivesCompactionWhileCutOff(t *testing.T) {
 	proxy.cut()
 	cluster.Eventually(t, waitTimeout, 10*time.Millisecond, "the catalog notices the lost connection", func() bool { return cat.Staleness() != 0 })
 	put(1)
-	if err := reg.Deregister(t.Context(), 0, discovery.Ref{NS: "default", Svc: "web", ID: "i0"}); err != nil {
+	if err := reg.Deregister(t.Context(), 0, registry.Ref{NS: "default", Svc: "web", ID: "i0"}); err != nil {
 		t.Fatal(err)
 	}
 	put(2)
@@ -386,20 +387,20 @@ func TestTheCatalogSurvivesCompactionWhileCutOff(t *testing.T) {
 func TestThousandsOfRegistrationsPerSecond(t *testing.T) {
 	s := startServer(t)
 	w := watch(t, s)
-	reg := discovery.NewRegistry(discovery.RegistryConfig{Store: w.client})
+	reg := registry.New(registry.Config{Store: w.client})
 	lease, err := w.client.Grant(t.Context(), time.Minute)
 	if err != nil {
 		t.Fatal(err)
 	}
 	const n = 5000
-	regs := make([]discovery.Registration, 0, n)
+	regs := make([]registry.Registration, 0, n)
 	for i := range n {
-		regs = append(regs, discovery.Registration{
-			Instance: discovery.Instance{
+		regs = append(regs, registry.Registration{
+			Instance: registry.Instance{
 				ID: fmt.Sprintf("i%05d", i), Svc: fmt.Sprintf("s%d", i/50), Node: fmt.Sprintf("h%d", i%100), Owner: "test", Epoch: 1,
-				Endpoints: []discovery.Endpoint{{Name: "http", Addr: "10.0.0.1", Port: 80}},
+				Endpoints: []registry.Endpoint{{Name: "http", Addr: "10.0.0.1", Port: 80}},
 			},
-			Health: &discovery.Health{Status: discovery.StatusPassing},
+			Health: &registry.Health{Status: registry.StatusPassing},
 		})
 	}
 	began := time.Now()

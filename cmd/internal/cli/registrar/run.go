@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/cmd/internal/support/help"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/process/config"
+	"github.com/musterhq/muster/internal/registry"
 	lib "github.com/musterhq/muster/registrar"
 )
 
@@ -33,7 +33,7 @@ type runFlags struct {
 	name, ns, id, addr, node, version string
 	ports, tags, meta, checks         []string
 	weight, priority                  uint32
-	zero                              discovery.Zeros
+	zero                              registry.Zeros
 	ttl, delay, timeout               time.Duration
 	interval, checkTimeout            time.Duration
 	worker                            bool
@@ -83,7 +83,7 @@ listed as STARTING and gets no traffic until all of them have passed. Without on
 				return err
 			}
 			given := func(name string, value uint32) bool { return value == 0 && cmd.Flags().Changed(name) }
-			f.zero = discovery.Zeros{Weight: given("weight", f.weight), Priority: given("priority", f.priority)}
+			f.zero = registry.Zeros{Weight: given("weight", f.weight), Priority: given("priority", f.priority)}
 			cfg, err := f.config()
 			if err != nil {
 				return config.Usage(err)

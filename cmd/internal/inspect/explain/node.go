@@ -5,11 +5,11 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/diagnosis/hosts"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A nodeBuilder builds the timeline of a host. It embeds a serviceBuilder because overrides are
@@ -36,12 +36,12 @@ func Node(src Source, name string, now *hosts.Source) Timeline {
 			}
 		}
 	}
-	if s.Readable(prefix(discovery.SuspectMark)) {
+	if s.Readable(prefix(registry.SuspectMark)) {
 		for _, lease := range leases {
 			s.collectPoint(suspectKey(lease))
 		}
 	}
-	overrideKey := discovery.NodeOverrideKey(name)
+	overrideKey := registry.NodeOverrideKey(name)
 	s.collectPoint(overrideKey)
 	override := s.get(s.At, overrideKey)
 	s.readJournals(override.ModRevision())

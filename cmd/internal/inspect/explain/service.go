@@ -6,18 +6,18 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/keyspace/suspicion"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // A serviceBuilder builds the timeline of a service, or of one instance if subject has an ID.
 type serviceBuilder struct {
 	*builder
-	subject  discovery.Ref
+	subject  registry.Ref
 	complete bool    // set if the user may read all keys that affect which instances get traffic
 	removals []Event // the events that removed an instance
 	// replayed is the service after the last replayed revision, or nil before the first one.
@@ -26,14 +26,14 @@ type serviceBuilder struct {
 
 // Service returns the timeline of a service, or of one instance if ref has an ID. It fails only if
 // ctx is done.
-func Service(ctx context.Context, src Source, ref discovery.Ref) (Timeline, error) {
+func Service(ctx context.Context, src Source, ref registry.Ref) (Timeline, error) {
 	s := &serviceBuilder{builder: newBuilder(src), subject: ref, complete: true}
 	s.ignore = isRefresh
 	snap := s.snapshot(s.At, nil)
 	now := snap.Service(ref.NS, ref.Svc)
 	s.gather(now)
 	unhealthy := s.findUnhealthy(now)
-	revs := []int64{s.get(s.At, discovery.ServiceKey(ref.NS, ref.Svc)).ModRevision()}
+	revs := []int64{s.get(s.At, registry.ServiceKey(ref.NS, ref.Svc)).ModRevision()}
 	for _, u := range unhealthy {
 		revs = append(revs, u.cause.rev(), u.onset)
 	}
@@ -52,8 +52,8 @@ func Service(ctx context.Context, src Source, ref discovery.Ref) (Timeline, erro
 	return s.finish(), nil
 }
 
-func (s *serviceBuilder) ref(id string) discovery.Ref {
-	return discovery.Ref{NS: s.subject.NS, Svc: s.subject.Svc, ID: id}
+func (s *serviceBuilder) ref(id string) registry.Ref {
+	return registry.Ref{NS: s.subject.NS, Svc: s.subject.Svc, ID: id}
 }
 
 func (s *serviceBuilder) concerns(id string) bool { return s.subject.ID == "" || s.subject.ID == id }
@@ -83,24 +83,24 @@ func (s *serviceBuilder) gather(now *catalog.ServiceView) {
 	for _, p := range []string{all.InstanceKey(), all.HealthKey(), all.OverrideKey()} {
 		collect(prefix(p), func(key string) bool { return s.concerns(key[len(p):]) })
 	}
-	collect(interval.Point([]byte(discovery.ServiceKey(all.NS, all.Svc))), nil)
+	collect(interval.Point([]byte(registry.ServiceKey(all.NS, all.Svc))), nil)
 
 	nodes, leases := map[string]bool{}, map[int64]bool{}
 	for _, v := range now.WithWorkers() {
 		if s.concerns(v.Instance.ID) {
-			nodes[discovery.NodeOverrideKey(v.Instance.Node)], leases[v.Lease] = true, true
+			nodes[registry.NodeOverrideKey(v.Instance.Node)], leases[v.Lease] = true, true
 		}
 	}
 	for _, c := range s.changes {
 		if id, ok := strings.CutPrefix(c.key(), all.InstanceKey()); ok {
-			if in, err := discovery.DecodeInstance(s.ref(id), c.old.Value()); err == nil {
-				nodes[discovery.NodeOverrideKey(in.Node)], leases[c.old.Lease()] = true, true
+			if in, err := registry.DecodeInstance(s.ref(id), c.old.Value()); err == nil {
+				nodes[registry.NodeOverrideKey(in.Node)], leases[c.old.Lease()] = true, true
 			}
 		}
 	}
-	collect(prefix(discovery.NodeOverrideKey("")), func(key string) bool { return nodes[key] })
-	collect(prefix(discovery.SuspectMark), func(key string) bool {
-		lease, _ := discovery.ParseSuspect(key)
+	collect(prefix(registry.NodeOverrideKey("")), func(key string) bool { return nodes[key] })
+	collect(prefix(registry.SuspectMark), func(key string) bool {
+		lease, _ := registry.ParseSuspect(key)
 		return leases[lease]
 	})
 }
@@ -119,7 +119,7 @@ func (s *serviceBuilder) snapshot(at *mvcc.Moment, ids []string) *catalog.Snapsh
 			ids = append(ids, string(r.Key()[len(below):]))
 		}
 	}
-	var records []discovery.Record
+	var records []registry.Record
 	for _, id := range ids {
 		if r, ok := s.record(at, s.ref(id)); ok {
 			records = append(records, r)
@@ -128,61 +128,61 @@ func (s *serviceBuilder) snapshot(at *mvcc.Moment, ids []string) *catalog.Snapsh
 	return catalog.FromRecords(at.Rev(), records).WithPolicy(policy)
 }
 
-func (s *serviceBuilder) policy(at *mvcc.Moment) discovery.Service {
+func (s *serviceBuilder) policy(at *mvcc.Moment) registry.Service {
 	ns, name := s.subject.NS, s.subject.Svc
-	if p, err := discovery.DecodeService(ns, name, s.get(at, discovery.ServiceKey(ns, name)).Value()); err == nil {
+	if p, err := registry.DecodeService(ns, name, s.get(at, registry.ServiceKey(ns, name)).Value()); err == nil {
 		return p
 	}
-	return discovery.Service{NS: ns, Name: name}
+	return registry.Service{NS: ns, Name: name}
 }
 
-func (s *serviceBuilder) record(at *mvcc.Moment, ref discovery.Ref) (discovery.Record, bool) {
+func (s *serviceBuilder) record(at *mvcc.Moment, ref registry.Ref) (registry.Record, bool) {
 	stored := s.get(at, ref.InstanceKey())
 	if stored == nil {
-		return discovery.Record{}, false
+		return registry.Record{}, false
 	}
 	in, err := decodeInstance(stored)
 	if err != nil {
-		return discovery.Record{}, false
+		return registry.Record{}, false
 	}
-	r := discovery.Record{Ref: ref, Instance: in, Lease: stored.Lease(), CreateRev: stored.CreateRevision()}
+	r := registry.Record{Ref: ref, Instance: in, Lease: stored.Lease(), CreateRev: stored.CreateRevision()}
 	if mark := s.get(at, suspectKey(r.Lease)); mark != nil && r.Lease != 0 {
 		r.Suspect, r.SuspectEarly, r.SuspectRev = true, isEarly(mark), mark.CreateRevision()
 	}
 	if stored := s.get(at, ref.HealthKey()); stored != nil {
-		r.Health = &discovery.Health{Status: discovery.StatusUnknown}
-		if h, err := discovery.DecodeHealth(ref, stored.Value()); err == nil {
+		r.Health = &registry.Health{Status: registry.StatusUnknown}
+		if h, err := registry.DecodeHealth(ref, stored.Value()); err == nil {
 			r.Health = &h
 		}
 	}
-	r.Override = s.override(at, ref.OverrideKey()).OnNode(in.Node, s.override(at, discovery.NodeOverrideKey(in.Node)))
+	r.Override = s.override(at, ref.OverrideKey()).OnNode(in.Node, s.override(at, registry.NodeOverrideKey(in.Node)))
 	return r, true
 }
 
 // decodeInstance decodes an instance's record. Like the catalog, it also rejects an invalid key.
-func decodeInstance(r mvcc.Record) (discovery.Instance, error) {
-	_, ref, err := discovery.ParseKey(string(r.Key()))
+func decodeInstance(r mvcc.Record) (registry.Instance, error) {
+	_, ref, err := registry.ParseKey(string(r.Key()))
 	if err != nil {
-		return discovery.Instance{}, err
+		return registry.Instance{}, err
 	}
-	return discovery.DecodeInstance(ref, r.Value())
+	return registry.DecodeInstance(ref, r.Value())
 }
 
 // isEarly reports whether a suspect mark, which may be nil, precedes the expiry of its lease.
 func isEarly(mark mvcc.Record) bool { return mark != nil && suspicion.Decode(mark.Value()).Early }
 
-func suspectKey(lease int64) string { return discovery.SuspectMark + LeaseID(lease) }
+func suspectKey(lease int64) string { return registry.SuspectMark + LeaseID(lease) }
 
-func (s *serviceBuilder) override(at *mvcc.Moment, key string) *discovery.Override {
+func (s *serviceBuilder) override(at *mvcc.Moment, key string) *registry.Override {
 	stored := s.get(at, key)
 	if stored == nil {
 		return nil
 	}
-	if _, _, err := discovery.ParseKey(key); err != nil {
+	if _, _, err := registry.ParseKey(key); err != nil {
 		return nil
 	}
 	// An override that cannot be decoded takes the instance out of traffic, as in the catalog.
-	o, _ := discovery.DecodeOverride(s.subject, stored.Value())
+	o, _ := registry.DecodeOverride(s.subject, stored.Value())
 	return &o
 }
 
@@ -193,9 +193,9 @@ func (s *serviceBuilder) replay(changes []change) {
 	var ids []string
 	policy := s.policy(at)
 	for _, c := range changes {
-		kind, ref, _ := discovery.ParseKey(c.key())
+		kind, ref, _ := registry.ParseKey(c.key())
 		ids = append(ids, ref.ID)
-		if ref.ID == "" || kind == discovery.KindNodeOverride || couplesInstances(policy) || isEarlySign(c) {
+		if ref.ID == "" || kind == registry.KindNodeOverride || couplesInstances(policy) || isEarlySign(c) {
 			ids = nil // any instance may be affected
 			break
 		}
@@ -216,7 +216,7 @@ func (s *serviceBuilder) replay(changes []change) {
 }
 
 // couplesInstances reports whether a change to one instance can affect the traffic of another.
-func couplesInstances(p discovery.Service) bool {
+func couplesInstances(p registry.Service) bool {
 	return p.ProtectThreshold > 0 || len(p.Failover) > 0 || p.BestPriorityOnly
 }
 

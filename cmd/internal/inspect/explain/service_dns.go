@@ -6,12 +6,12 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver/answer"
 	"github.com/musterhq/muster/dnsserver/records"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
@@ -73,7 +73,7 @@ func (s *serviceBuilder) summariseTraffic(name string, local *catalog.Snapshot) 
 	now := local.Service(s.subject.NS, s.subject.Svc)
 	healthy := 0
 	for _, v := range now.Instances {
-		if v.Status.Serving() && v.Status != discovery.StatusSuspect {
+		if v.Status.Serving() && v.Status != registry.StatusSuspect {
 			healthy++
 		}
 	}
@@ -186,14 +186,14 @@ func (s *serviceBuilder) summariseDNS(name string, local *catalog.Snapshot, rout
 // argument byAddress says whether DNS answers with addresses rather than with a CNAME.
 func (s *serviceBuilder) summariseOddInstances(now *catalog.ServiceView, byAddress bool) {
 	var standbys, noEndpoints, named, weightless []string
-	hasIP := func(e discovery.Endpoint) bool {
+	hasIP := func(e registry.Endpoint) bool {
 		_, ok := e.IP()
 		return ok
 	}
 	for _, v := range now.Instances {
 		switch id := v.Instance.ID; {
 		case !s.concerns(id):
-		case !v.Serving && v.Status.Serving() && v.Status != discovery.StatusSuspect:
+		case !v.Serving && v.Status.Serving() && v.Status != registry.StatusSuspect:
 			standbys = append(standbys, id)
 		case !v.Serving:
 		case !hasEndpoints(v):
@@ -222,7 +222,7 @@ func (s *serviceBuilder) summariseAliases(now *catalog.ServiceView, origin strin
 		if s.Catalog != nil {
 			holder, _ := s.Catalog.AliasHolder(alias)
 			if holder != nil && (holder.NS != now.NS || holder.Name != now.Name) {
-				if s.Readable(interval.Point([]byte(discovery.ServiceKey(holder.NS, holder.Name)))) {
+				if s.Readable(interval.Point([]byte(registry.ServiceKey(holder.NS, holder.Name)))) {
 					s.addFinding(nil, "service.alias_taken", "alias", alias, "holder", hostrecord.ServiceName(holder.NS, holder.Name))
 				}
 				continue

@@ -8,34 +8,34 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/journal"
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/clip"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/protocol/removal"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // describe returns the event for a change of a registry key. It returns false if the change is only
 // a side effect of another change.
 func (s *serviceBuilder) describe(c change, after *catalog.ServiceView) (Event, bool) {
-	if lease, ok := discovery.ParseSuspect(c.key()); ok {
+	if lease, ok := registry.ParseSuspect(c.key()); ok {
 		return s.suspicion(c, lease, after)
 	}
-	kind, ref, err := discovery.ParseKey(c.key())
+	kind, ref, err := registry.ParseKey(c.key())
 	switch {
 	case err != nil:
 		return s.unreadable(c, err), !c.deleted()
-	case kind == discovery.KindInstance && c.deleted():
+	case kind == registry.KindInstance && c.deleted():
 		e := s.removal(c, ref)
 		s.removals = append(s.removals, e)
 		return e, true
-	case kind == discovery.KindInstance:
+	case kind == registry.KindInstance:
 		return s.registration(c, ref), true
-	case kind == discovery.KindHealth:
+	case kind == registry.KindHealth:
 		return s.health(c, ref), after.Instance(ref.ID) != nil
-	case kind == discovery.KindOverride:
+	case kind == registry.KindOverride:
 		return s.decision(c, "instance", ref.ID, ref.NoteKey()), true
-	case kind == discovery.KindNodeOverride:
+	case kind == registry.KindNodeOverride:
 		return s.decision(c, "node", ref.ID, keyspace.NodeNotes+ref.ID), true
 	case c.deleted():
 		return s.event(c.rev(), info, "service.policy_removed"), true
@@ -43,19 +43,19 @@ func (s *serviceBuilder) describe(c change, after *catalog.ServiceView) (Event, 
 	return s.policyChange(c, ref), true
 }
 
-func (s *serviceBuilder) policyChange(c change, ref discovery.Ref) Event {
+func (s *serviceBuilder) policyChange(c change, ref registry.Ref) Event {
 	const maxShown = 400
-	policy, err := discovery.DecodeService(ref.NS, ref.Svc, c.now.Value())
+	policy, err := registry.DecodeService(ref.NS, ref.Svc, c.now.Value())
 	if err != nil {
 		return s.unreadable(c, err)
 	}
-	encode := func(p discovery.Service) []byte {
+	encode := func(p registry.Service) []byte {
 		p.Reason, p.AtUnixMS = "", 0
 		return p.Encode()
 	}
 	value := clip.After(string(encode(policy)), maxShown)
 	e := s.event(c.rev(), info, "service.policy", "value", value).because(policy.Reason)
-	if old, err := discovery.DecodeService(ref.NS, ref.Svc, c.old.Value()); err == nil {
+	if old, err := registry.DecodeService(ref.NS, ref.Svc, c.old.Value()); err == nil {
 		old.By = policy.By // a different author is not a different policy
 		e = e.withDiff(encode(old), encode(policy))
 	}
@@ -89,14 +89,14 @@ func (e Event) attributed(given string) Event {
 }
 
 // noteWith returns the note that was written to key in the same revision as the deletion c.
-func (s *serviceBuilder) noteWith(c change, key string) (n discovery.Note, ok bool) {
+func (s *serviceBuilder) noteWith(c change, key string) (n registry.Note, ok bool) {
 	r := s.get(s.moment(c.rev()), key)
 	ok = r.ModRevision() == c.rev() && json.Unmarshal(r.Value(), &n) == nil
 	return n, ok
 }
 
-func (s *serviceBuilder) registration(c change, ref discovery.Ref) Event {
-	in, err := discovery.DecodeInstance(ref, c.now.Value())
+func (s *serviceBuilder) registration(c change, ref registry.Ref) Event {
+	in, err := registry.DecodeInstance(ref, c.now.Value())
 	if err != nil {
 		e := s.unreadable(c, err)
 		// Treat this as a removal, because the catalog omits an instance whose record it cannot
@@ -104,20 +104,20 @@ func (s *serviceBuilder) registration(c change, ref discovery.Ref) Event {
 		e.Args["instance"], s.removals = ref.ID, append(s.removals, e)
 		return e
 	}
-	old, err := discovery.DecodeInstance(ref, c.old.Value())
+	old, err := registry.DecodeInstance(ref, c.old.Value())
 	level, kind := info, "instance.updated"
 	switch {
 	case err == nil && c.old.Lease() != c.now.Lease():
 		level, kind = warn, "instance.taken_over"
-	case err == nil && old.State == in.State, in.State > discovery.StateDraining:
-	case in.State == discovery.StateDraining:
+	case err == nil && old.State == in.State, in.State > registry.StateDraining:
+	case in.State == registry.StateDraining:
 		kind = "instance.stopping"
-	case in.State == discovery.StateStarting:
+	case in.State == registry.StateStarting:
 		kind = "instance.starting"
 	case c.old == nil && c.now.Version() > 1: // the previous version is compacted
 	case err != nil:
 		level, kind = good, "instance.registered"
-	case old.State == discovery.StateStarting || old.State == discovery.StateDraining:
+	case old.State == registry.StateStarting || old.State == registry.StateDraining:
 		level, kind = good, "instance.started"
 	}
 	var endpoints []string
@@ -139,7 +139,7 @@ func (s *serviceBuilder) registration(c change, ref discovery.Ref) Event {
 	return e
 }
 
-func (s *serviceBuilder) removal(c change, ref discovery.Ref) Event {
+func (s *serviceBuilder) removal(c change, ref registry.Ref) Event {
 	if n, ok := s.noteWith(c, ref.NoteKey()); ok {
 		return s.event(c.rev(), warn, "instance.removed_by_hand", "instance", ref.ID, "who", s.operator(c, n.By)).because(n.Reason).attributed(n.By)
 	}
@@ -159,9 +159,9 @@ func (s *serviceBuilder) removal(c change, ref discovery.Ref) Event {
 }
 
 // accidentKind returns the phrase for an accident other than the end of a lease, or "" if c is none.
-func accidentKind(c change, ref discovery.Ref) string {
+func accidentKind(c change, ref registry.Ref) string {
 	cause := removal.OfOrigin(c.now.Origin())
-	in, _ := discovery.DecodeInstance(ref, c.old.Value()) // an unreadable record has no epoch
+	in, _ := registry.DecodeInstance(ref, c.old.Value()) // an unreadable record has no epoch
 	switch {
 	case cause == removal.LeaseEnded || !cause.IsAccident(in.Epoch):
 		return ""
@@ -175,34 +175,34 @@ func accidentKind(c change, ref discovery.Ref) string {
 
 // isPending reports whether a health record stands for a check that has not run yet. A registrar
 // stores such a check as critical, although it has not failed.
-func isPending(h *discovery.Health) bool { return strings.HasSuffix(h.Reason, ": no result yet") }
+func isPending(h *registry.Health) bool { return strings.HasSuffix(h.Reason, ": no result yet") }
 
 // isRefresh reports whether c only updates the output in a health record. A registrar does that
 // repeatedly while a check keeps failing.
 func isRefresh(c change) bool {
-	kind, ref, err := discovery.ParseKey(c.key())
-	if err != nil || kind != discovery.KindHealth || c.deleted() {
+	kind, ref, err := registry.ParseKey(c.key())
+	if err != nil || kind != registry.KindHealth || c.deleted() {
 		return false
 	}
-	old, oldErr := discovery.DecodeHealth(ref, c.old.Value())
-	now, nowErr := discovery.DecodeHealth(ref, c.now.Value())
+	old, oldErr := registry.DecodeHealth(ref, c.old.Value())
+	now, nowErr := registry.DecodeHealth(ref, c.now.Value())
 	return oldErr == nil && nowErr == nil && now.SameStatus(&old) && isPending(&now) == isPending(&old) &&
 		hasTimedOut(&now) == hasTimedOut(&old)
 }
 
-func hasTimedOut(h *discovery.Health) bool { return h.Status.Serving() && len(h.Provisional) > 0 }
+func hasTimedOut(h *registry.Health) bool { return h.Status.Serving() && len(h.Provisional) > 0 }
 
 // isEarlySign reports whether c begins or ends a provisional failure, whose effect depends on the other
 // instances.
 func isEarlySign(c change) bool {
 	return slices.ContainsFunc([][]byte{c.old.Value(), c.now.Value()}, func(value []byte) bool {
-		h, _ := discovery.DecodeHealth(discovery.Ref{}, value) // other records have no such field
+		h, _ := registry.DecodeHealth(registry.Ref{}, value) // other records have no such field
 		return len(h.Provisional) > 0
 	})
 }
 
-func (s *serviceBuilder) health(c change, ref discovery.Ref) Event {
-	h, err := discovery.DecodeHealth(ref, c.now.Value())
+func (s *serviceBuilder) health(c change, ref registry.Ref) Event {
+	h, err := registry.DecodeHealth(ref, c.now.Value())
 	switch {
 	case c.deleted():
 		return s.event(c.rev(), info, "instance.health_removed", "instance", ref.ID)
@@ -210,13 +210,13 @@ func (s *serviceBuilder) health(c change, ref discovery.Ref) Event {
 		return s.unreadable(c, err)
 	case hasTimedOut(&h):
 		return s.event(c.rev(), warn, "instance.timed_out", "instance", ref.ID, "checks", h.Provisional)
-	case h.Status == discovery.StatusPassing:
+	case h.Status == registry.StatusPassing:
 		return s.event(c.rev(), good, "instance.healthy", "instance", ref.ID)
 	case isPending(&h):
 		return s.event(c.rev(), info, "instance.unchecked", "instance", ref.ID)
 	}
 	level, kind := bad, "instance.check_failed"
-	if h.Status == discovery.StatusWarning {
+	if h.Status == registry.StatusWarning {
 		level, kind = warn, "instance.check_warned"
 	}
 	var checks []string
@@ -244,15 +244,15 @@ func (s *serviceBuilder) decision(c change, scope, name, noteKey string) Event {
 		n, _ := s.noteWith(c, noteKey)
 		return s.event(c.rev(), info, scope+".resumed", scope, name).because(n.Reason)
 	}
-	o, err := discovery.DecodeOverride(s.ref(name), c.now.Value())
+	o, err := registry.DecodeOverride(s.ref(name), c.now.Value())
 	if err != nil {
 		return s.unreadable(c, err)
 	}
 	var level, kind string
 	switch {
-	case o.Admin == discovery.AdminDrain:
+	case o.Admin == registry.AdminDrain:
 		level, kind = warn, scope+".drained"
-	case o.Admin == discovery.AdminMaintenance:
+	case o.Admin == registry.AdminMaintenance:
 		level, kind = warn, scope+".maintenance"
 	case o.Admin != "":
 		level, kind = warn, "service.override_unknown"

@@ -5,12 +5,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/base/redact"
-	"github.com/musterhq/muster/internal/consuldef"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consuldef"
 )
 
 // An unhealthy is an instance or worker that is not passing, with the write that caused that.
@@ -25,7 +25,7 @@ type unhealthy struct {
 // findUnhealthy returns at most s.Limit instances and workers that are not passing.
 func (s *serviceBuilder) findUnhealthy(now *catalog.ServiceView) (all []unhealthy) {
 	for _, v := range now.WithWorkers() {
-		if s.concerns(v.Instance.ID) && v.Status != discovery.StatusPassing && len(all) < s.Limit {
+		if s.concerns(v.Instance.ID) && v.Status != registry.StatusPassing && len(all) < s.Limit {
 			c := s.cause(v)
 			all = append(all, unhealthy{v, c, s.onset(c, v)})
 		}
@@ -42,13 +42,13 @@ func (s *serviceBuilder) cause(v *catalog.InstanceView) change {
 	case v.Override != nil && v.Override.Admin != "":
 		key = ref.OverrideKey()
 		if own == nil || own.Admin != v.Override.Admin {
-			key = discovery.NodeOverrideKey(v.Instance.Node)
+			key = registry.NodeOverrideKey(v.Instance.Node)
 		}
-	case v.Status == discovery.StatusSuspect && v.Suspect:
+	case v.Status == registry.StatusSuspect && v.Suspect:
 		key = suspectKey(v.Lease)
-	case v.Status == discovery.StatusSuspect:
+	case v.Status == registry.StatusSuspect:
 		key = ref.HealthKey()
-	case v.Instance.State < discovery.StateDraining && v.Health != nil && v.Health.Status != discovery.StatusPassing:
+	case v.Instance.State < registry.StateDraining && v.Health != nil && v.Health.Status != registry.StatusPassing:
 		key = ref.HealthKey()
 	}
 	return change{now: s.get(s.At, key)}
@@ -78,7 +78,7 @@ func (s *serviceBuilder) onset(c change, v *catalog.InstanceView) int64 {
 }
 
 // statusTime returns the time at which a health record's status began, or zero if it is unusable.
-func statusTime(h *discovery.Health) time.Time {
+func statusTime(h *registry.Health) time.Time {
 	if t := time.UnixMilli(h.SinceUnixMS).UTC(); h.SinceUnixMS > 0 && t.Year() <= 9999 { // encoding/json rejects later years
 		return t
 	}
@@ -92,7 +92,8 @@ func (s *serviceBuilder) summarise(snap *catalog.Snapshot, unhealthy []unhealthy
 	var route *catalog.Route
 	var concealed []string
 	switch traceless := len(s.removals)+len(invalid) == 0 && !s.cut && !s.hasKept(); {
-	case len(now.WithWorkers())+len(s.Events) == 0 && traceless && s.get(s.At, discovery.ServiceKey(now.NS, now.Name)) == nil:
+	case len(now.WithWorkers())+len(s.Events) == 0 && traceless &&
+		s.get(s.At, registry.ServiceKey(now.NS, now.Name)) == nil:
 		s.addFinding(nil, "service.unknown", "service", name)
 	case s.subject.ID != "" && now.Instance(s.subject.ID) == nil && traceless:
 		s.addFinding(nil, "key.unknown", "key", name+"/"+s.subject.ID)
@@ -132,8 +133,8 @@ func (s *serviceBuilder) summarise(snap *catalog.Snapshot, unhealthy []unhealthy
 	if id := s.subject.ID; id != "" && s.cut && now.Instance(id) == nil && len(reported)+len(invalid) == 0 {
 		s.addFinding(nil, "instance.absent", "instance", id)
 	}
-	if c := (change{now: s.get(s.At, discovery.ServiceKey(now.NS, now.Name))}); c.now != nil {
-		if _, err := discovery.DecodeService(now.NS, now.Name, c.now.Value()); err != nil {
+	if c := (change{now: s.get(s.At, registry.ServiceKey(now.NS, now.Name))}); c.now != nil {
+		if _, err := registry.DecodeService(now.NS, now.Name, c.now.Value()); err != nil {
 			s.addFinding(new(s.unreadable(c, err)), "service.policy_invalid", "service", name)
 		}
 	}
@@ -190,7 +191,7 @@ func (s *serviceBuilder) summariseUnhealthy(u unhealthy, now *catalog.ServiceVie
 		} else if !u.Status.Serving() {
 			cause.note("note.restarting")
 		}
-		if u.Status == discovery.StatusWarning {
+		if u.Status == registry.StatusWarning {
 			cause.note("note.weight", "weight", highestWeight(u.InstanceView))
 		}
 	}

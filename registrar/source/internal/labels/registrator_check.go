@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/base/parse"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 )
@@ -66,7 +66,7 @@ func (a attributes) checkedService(name, id string) (s registrar.ServiceConfig, 
 	if kind == "https" {
 		// Registrator applies this attribute only to gRPC, and cannot skip the verification here.
 		skip, _ := parse.Bool(a["check_tls_skip_verify"])
-		s.Checks[0].TLS = &discovery.CheckTLS{SkipVerify: skip}
+		s.Checks[0].TLS = &registry.CheckTLS{SkipVerify: skip}
 	}
 	return s, nil
 }

@@ -19,8 +19,7 @@ func (s *State) Apply(r *pb.InternalRaftRequest) (*State, error) {
 		return nil, fmt.Errorf("%w: its roles are those of the host group %s; see 'muster ctl host-group'", ErrIdentity, id.Group)
 	} else if id != nil {
 		return nil, fmt.Errorf("%w: to remove it, run 'muster ctl identity revoke %s'; "+
-			"'user grant-role' and 'user revoke-role' change its roles from feature level 5 "+
-			"(see --max-feature-level), "+
+			"'user grant-role' and 'user revoke-role' change its roles, "+
 			"and so does a token from 'muster ctl token create --for %s --name %s --role ROLE'",
 			ErrIdentity, id.User(), id.Kind, id.Name)
 	}

@@ -38,19 +38,6 @@ type Change struct {
 	Reinstate *enroll.Reinstatement `json:"reinstate,omitempty"`
 }
 
-// UsesLevel5 reports whether c has a part that feature level 5 introduced.
-func (c *Change) UsesLevel5() bool {
-	return c.SetRole != nil || c.Reinstate != nil || c.Group != nil && c.Group.Replace
-}
-
-// UsesLevel4 reports whether c has a part that feature level 4 introduced.
-func (c *Change) UsesLevel4() bool {
-	if t := c.CreateToken; t != nil {
-		return len(appendLevel4Rights(nil, &t.Grant.Rights)) > 0 || len(t.Grant.Addresses) > 0
-	}
-	return c.Group != nil || c.Free != nil || c.Forget != nil || c.SetTrust != nil && len(c.SetTrust.Trust.Addresses) > 0
-}
-
 // A NewToken creates a token, which expires TTL after the time of its command. The fields Used, By,
 // Created, Expires, Revoked and Serial of Grant are ignored.
 type NewToken struct {

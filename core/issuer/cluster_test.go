@@ -79,9 +79,8 @@ type member struct {
 	name    string
 	dataDir string
 	tune    func(*Config)
-	idle    bool          // do not call Run
-	speaks  machine.Level // if set, the member acts as an earlier release
-	ahead   atomic.Int64  // nanoseconds that are added to the node's clock
+	idle    bool         // do not call Run
+	ahead   atomic.Int64 // nanoseconds that are added to the node's clock
 
 	address string // of the exchange
 	service *grpc.ServiceDesc
@@ -276,8 +275,7 @@ func (m *member) start(join bool) {
 		Name: m.name, Dir: m.dataDir, InitialCluster: m.c.initial(), Join: join, NoSync: true, SegmentBytes: 1 << 20,
 		PeerListeners: []net.Listener{tls.NewListener(peers, id.Server())}, Dial: dial, ClientURLs: []string{"https://" + m.address},
 		Tick: 20 * time.Millisecond, ElectionTicks: 50, HealthInterval: time.Millisecond, Logger: slog.New(slog.DiscardHandler),
-		Machine: machine.Config{Speaks: m.speaks},
-		Wall:    func() time.Time { return time.Now().Add(time.Duration(m.ahead.Load())) },
+		Wall: func() time.Time { return time.Now().Add(time.Duration(m.ahead.Load())) },
 		// A test's clients share the member's scheduler, so their number must not decide a timeout.
 		RequestTimeout: m.c.requestTimeout,
 		Answer: func(q []byte) (reply []byte) {

@@ -217,24 +217,10 @@ var self access.Caller
 // propose replicates a change. The changes without a user share one account of the member's write
 // capacity, so that many hosts that enroll at once cannot displace its clients.
 func (i *Issuer) propose(ctx context.Context, by access.Caller, c *auth.Change) error {
-	if err := i.allow(ctx, c); err != nil {
-		return err
-	}
 	res, err := i.node.Propose(node.WithAddress(ctx, "enrollment"), machine.Enrollment, c.Encode(), by.User,
 		by.Revision)
 	i.cfg.History.Attribute(res.ID, callerAddress(ctx))
 	return err
-}
-
-// allow returns nil if the cluster has the feature level for c.
-func (i *Issuer) allow(ctx context.Context, c *auth.Change) error {
-	switch {
-	case c.UsesLevel5():
-		return i.node.Allow(ctx, "replacing roles and host groups, and reinstating tokens", machine.RightsSince)
-	case c.UsesLevel4():
-		return i.node.Allow(ctx, "host groups, ephemeral hosts and stable addresses", machine.HostGroupsSince)
-	}
-	return nil
 }
 
 // replaceTrust replicates next if the trust is still at the generation previous. Otherwise it

@@ -95,9 +95,6 @@ func set[T enroll.Role | enroll.Rights](
 	if err != nil || next == v.Auth {
 		return response, err
 	}
-	if err := i.allow(ctx, c); err != nil {
-		return response, err
-	}
 
 	response.Changed = true
 	isWithdrawn := withdraws(next)

@@ -38,9 +38,7 @@ func (i *Issuer) createToken(ctx context.Context, v *machine.View, r enroll.Toke
 	}
 	token := enroll.NewToken(keyring.Pin(v.Auth.Trust().Current.Client), r.Kind, r.Name, addresses[:min(len(addresses), maxAddresses)])
 	grant := enroll.Grant{ID: token.ID, Secret: enroll.Sum(token.Secret), Kind: r.Kind, Name: r.Name, Uses: r.Uses, Rights: r.Rights}
-	if v.Level >= machine.HostGroupsSince {
-		grant.Addresses = token.Addresses
-	}
+	grant.Addresses = token.Addresses
 	change := &auth.Change{CreateToken: &auth.NewToken{Grant: grant, TTL: r.TTL}}
 	if err := i.propose(ctx, access.From(ctx), change); err != nil {
 		return enroll.TokenResponse{}, err

@@ -20,7 +20,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/issuer/keyring"
-	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/identity/enroll"
@@ -139,28 +138,6 @@ func TestClusterAdoptsAnIntermediateAndRotatesAwayFromIt(t *testing.T) {
 	if s = must.Get(m.advance(next)); s.Trust.Phase != enroll.Steady {
 		t.Errorf("without it, these lag: %+v", s.Lagging)
 	}
-}
-
-func TestAdoptionWaitsForTheLastUpgrade(t *testing.T) {
-	t.Parallel()
-	ca := must.Get(pki.NewAuthority("manual", time.Hour))
-	c := &cluster{t: t, manual: manualFiles(t, ca)}
-	m, old := c.add(), c.add()
-	old.speaks = machine.EnrollmentSince - 1
-	c.start()
-	c.enableAuth()
-	_, err := try(m, enrolladmin.TrustAdopt, adopting(ca))
-	wantStatus(t, err, codes.FailedPrecondition, "all members have to run this release")
-	if _, err := os.Stat(m.keyDir()); !errors.Is(err, os.ErrNotExist) || old.node.Err() != nil {
-		t.Fatalf("the refused request left a keyring (%v), or stopped the older member (%v)", err, old.node.Err())
-	}
-	old.speaks = machine.Latest
-	old.restart()
-	eventually(t, func() error {
-		_, err := try(m, enrolladmin.TrustAdopt, adopting(ca))
-		return err
-	})
-	c.settle()
 }
 
 // restored starts a one-member cluster from a snapshot, with the given keyring if it is not nil.

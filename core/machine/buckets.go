@@ -105,7 +105,7 @@ func (v *View) Buckets() ([]Bucket, error) {
 		{musterRevision, be64(uint64(v.KV.Rev()))},
 		{musterSettings, v.Settings.Encode()},
 	}
-	if v.Level > FirstLevel { // omit the key at the first level, because release 0.1.0 rejects it
+	if v.Level > FirstLevel { // a checkpoint without the key is at the first level
 		muster = append(muster, pair{musterLevel, be64(uint64(v.Level))})
 	}
 	muster = append(muster, v.historyPairs()...)

@@ -45,7 +45,8 @@
 //
 // An old command may change its behaviour from the entry that raises the level, which is the same
 // entry on all members: if m.level >= 2 { … } else { as before }. Replaying an older log then gives
-// the same results as before.
+// the same results as before. The conditions on levels up to Floor remain for that reason alone: no
+// member serves below Floor, so code outside this package need not check for those levels.
 //
 // Tests of the machine start at FirstLevel, as clusters do; Apply does not check the level. One
 // simulator run in four is an upgrade. If the simulator's clients send the new command

@@ -10,9 +10,12 @@ import (
 	"github.com/musterhq/muster/internal/keyspace"
 )
 
-// EnrollmentSince is the feature level that introduced the Enrollment command. From HostGroupsSince,
-// there are also host groups, ephemeral hosts and stable addresses.
-const EnrollmentSince, HostGroupsSince Level = 3, 4
+// EnrollmentSince is the feature level that introduced the Enrollment command.
+const EnrollmentSince Level = 3
+
+// HostGroupsSince is the feature level that introduced host groups, ephemeral hosts and stable
+// addresses.
+const HostGroupsSince Level = 4
 
 // RightsSince is the feature level from which an identity's roles can change, roles and host groups can be
 // replaced, and a restore suspends shared tokens.

@@ -40,8 +40,8 @@ func EncodeBeginHistory(id historyid.ID) []byte {
 
 // AdvanceAtBegin makes the first BeginHistory advance the revision beyond any revision used by the
 // original cluster or by an earlier restore of the same data. Call it on the result of
-// RestoreAsNewCluster. It raises the feature level to HistorySince, because an earlier release
-// would serve the data without advancing the revision.
+// RestoreAsNewCluster. It raises the feature level to HistorySince, the first whose checkpoints can
+// store the pending advance.
 func (m *Machine) AdvanceAtBegin() {
 	m.level = max(m.level, HistorySince)
 	m.advance = pendingAdvance{due: true, backupTime: m.maxTime}

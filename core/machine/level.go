@@ -17,6 +17,9 @@ type Level uint8
 const (
 	// FirstLevel is the level of a new cluster, regardless of what its members support.
 	FirstLevel Level = 1
+	// Floor is the lowest level at which a member serves clients. The machine keeps the rules of the
+	// lower levels, because stored logs and backup archives are replayed through them.
+	Floor Level = 5
 	// Latest is the highest level that this release supports. Level 5 is frozen, because release
 	// 0.6.0 has it: any change to what the state machine does with a command needs level 6.
 	Latest Level = 5

@@ -71,8 +71,8 @@ func dirEnd(key []byte, o Origin) []byte {
 // hasDirName reports whether key has the form of a v2 directory's key.
 func hasDirName(key []byte) bool { return len(key) >= 2 && key[len(key)-1] == '/' }
 
-// OriginsSince is the feature level that introduced origins. Lower levels ignore them, so senders
-// must check the level first.
+// OriginsSince is the feature level that introduced origins. A log that was written at a lower
+// level is replayed without them.
 const OriginsSince Level = 2
 
 // recordsOrigin reports whether o is set and the cluster's level supports origins.

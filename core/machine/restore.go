@@ -71,7 +71,7 @@ func RestoreAsNewCluster(cfg Config, src Source, bump int64, markCompacted bool,
 	m.alarms, m.full, m.disputed, m.clusterVersion = nil, false, false, ""
 	if m.level >= RightsSince {
 		m.auth = m.auth.WithTokensSuspended()
-	} else {
+	} else { // the state of a lower level, as in an old backup, cannot hold suspended tokens
 		m.auth = m.auth.WithoutUnspentTokens()
 	}
 	m.history.History, m.advance = 0, pendingAdvance{}

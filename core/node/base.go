@@ -27,10 +27,6 @@ type base struct {
 	role   raft.StateType
 	// established is true if this member is the leader and has applied the first entry of its term.
 	established bool
-	// heldBack is true if this leader has given up waiting for the cluster to get a history ID.
-	// That happens when the cluster's feature level cannot be raised far enough to support one. See
-	// awaitsHistory.
-	heldBack bool
 }
 
 func (b *base) done(c Completion) { b.eff.Done = append(b.eff.Done, c) }

@@ -84,7 +84,7 @@ func (ch *changes) request(id uint64, deadline time.Duration, context []byte) {
 		ch.handle(changeRequest{seq: id, context: context, lax: ch.cfg.NoStrictReconfig, deadline: deadline})
 	case ch.leader != 0:
 		kind := msgChange
-		if ch.cfg.NoStrictReconfig && ch.cfg.View().Level >= laxChangeSince {
+		if ch.cfg.NoStrictReconfig {
 			kind = msgLaxChange
 		}
 		ch.proposals.track(&Batch{IDs: []uint64{id}, deadline: deadline, seq: id}, ch.leader)
@@ -93,9 +93,6 @@ func (ch *changes) request(id uint64, deadline time.Duration, context []byte) {
 		ch.done(Completion{ID: id, Err: ErrNoLeader})
 	}
 }
-
-// laxChangeSince is the feature level at which all members understand msgLaxChange.
-const laxChangeSince machine.Level = 2
 
 // receive handles another member's request, ignoring duplicates.
 func (ch *changes) receive(from uint64, m *Message) {
@@ -110,10 +107,7 @@ func (ch *changes) receive(from uint64, m *Message) {
 	}
 	recent := append(ch.recent[from], m.seq)
 	ch.recent[from] = recent[max(0, len(recent)-maxRecentChanges):]
-	// Below feature level laxChangeSince the sender cannot send msgLaxChange, so the leader's own
-	// NoStrictReconfig setting applies.
-	lax := m.kind == msgLaxChange || ch.cfg.NoStrictReconfig && ch.cfg.View().Level < laxChangeSince
-	ch.handle(changeRequest{from: from, seq: m.seq, context: m.batch, lax: lax})
+	ch.handle(changeRequest{from: from, seq: m.seq, context: m.batch, lax: m.kind == msgLaxChange})
 }
 
 // maxRecentChanges is how many request IDs are remembered for each member.

@@ -140,22 +140,18 @@ func TestTheStrictRulesHoldForEveryStateOfUpToFiveVoters(t *testing.T) {
 }
 
 func TestRequestingMemberDecidesStrictness(t *testing.T) {
-	for _, level := range []machine.Level{laxChangeSince - 1, laxChangeSince} {
-		for lax := range uint64(3) {
-			for _, at := range []uint64{1, 2} {
-				t.Run(fmt.Sprintf("level %d, %d is lax, %d is asked", level, lax, at), func(t *testing.T) {
-					c := newGroupFromSpec(t, "vvv", func(c *StepperConfig) { c.Speaks, c.NoStrictReconfig = level, c.ID == lax })
-					c.isolate(3, 9)
-					c.ticks(11)
-					want := ErrUnhealthy
-					// Below level laxChangeSince (release 0.1.0), the leader's NoStrictReconfig
-					// setting applies.
-					if level == laxChangeSince && lax == at || level < laxChangeSince && lax == 1 {
-						want = nil
-					}
-					c.want(c.change(at, membership.AddLearner, 9), want)
-				})
-			}
+	for lax := range uint64(3) {
+		for _, at := range []uint64{1, 2} {
+			t.Run(fmt.Sprintf("%d is lax, %d is asked", lax, at), func(t *testing.T) {
+				c := newGroupFromSpec(t, "vvv", func(c *StepperConfig) { c.NoStrictReconfig = c.ID == lax })
+				c.isolate(3, 9)
+				c.ticks(11)
+				want := ErrUnhealthy
+				if lax == at {
+					want = nil
+				}
+				c.want(c.change(at, membership.AddLearner, 9), want)
+			})
 		}
 	}
 }

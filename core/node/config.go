@@ -85,6 +85,7 @@ type Config struct {
 
 	// MaxLevel, if not 0, keeps the cluster's feature level from rising above it. It does not limit
 	// what the member reads or applies, so a cluster that is already higher keeps this member.
+	// It must not be below machine.Floor.
 	MaxLevel machine.Level
 
 	Machine machine.Config

@@ -117,5 +117,11 @@ func (c *contacts) votersInContact(set *membership.Set) (n int) {
 // receiving any message from member id.
 func (c *contacts) neverHeard(id uint64) bool {
 	at, ok := c.lastHeard[id]
-	return (!ok || at < c.leaderSince) && !c.justResumed && c.now-max(c.leaderSince, c.resumedAt) > c.cfg.ElectionTimeout
+	return (!ok || at < c.leaderSince) && c.hasListened()
+}
+
+// hasListened reports whether this member has been the leader for an election timeout without a
+// pause, so that every running member has had time to respond.
+func (c *contacts) hasListened() bool {
+	return !c.justResumed && !c.isStalled() && c.now-max(c.leaderSince, c.resumedAt) > c.cfg.ElectionTimeout
 }

@@ -25,7 +25,7 @@
 //	strain.go      whether the member is overloaded or stuck
 //	transfer.go    leader transfer: on request, before a removal, when the disk hangs
 //	hashcheck.go   hash checks, and which member has diverged
-//	history.go     gives a new or restored cluster its history ID before it serves
+//	history.go     holds requests until the cluster has the lowest served level and a history ID
 //	level.go       raises the feature level
 //
 // # The goroutines of a Node

@@ -3,13 +3,11 @@ package node
 import (
 	"crypto/rand"
 	"encoding/binary"
-	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/internal/identity/historyid"
 )
 
@@ -17,26 +15,20 @@ import (
 // machine.HistorySince. A restored cluster may be at that level already; its leader then proposes
 // the ID in a separate entry.
 //
-// The leader of a new or restored cluster accepts no proposal and confirms no read until the ID is
-// applied. Followers need no such rule, because they serve nothing before the leader has confirmed
-// a read. If older or unreachable members prevent raising the level, the cluster serves without an
-// ID.
+// No member passes on a proposal or a read while the level is below machine.Floor, as it is in a new
+// cluster and in old data. The leader also waits until the ID is applied. Followers need not,
+// because they serve nothing before the leader has confirmed a read.
 
-// awaitsHistory reports whether this member is the leader of a cluster that must not serve clients
-// until it has a history ID.
-func (b *base) awaitsHistory() bool {
-	if b.role != raft.StateLeader {
-		return false
-	}
-	// A restored cluster can be above the level that its leader holds.
+// floor returns the lowest level at which this member serves. It differs from machine.Floor only
+// when a test makes the member write the data of an earlier release.
+func (b *base) floor() machine.Level { return min(machine.Floor, b.cfg.Speaks) }
+
+func (b *base) isBelowFloor() bool { return b.cfg.View().Level < b.floor() }
+
+// cannotServe reports whether requests must wait for the feature level or the history ID.
+func (b *base) cannotServe() bool {
 	v := b.cfg.View()
-	if v.History.Known() || max(b.cfg.Speaks, v.Level) < machine.HistorySince {
-		return false
-	}
-	// The cluster is new if no member has a name yet, because every member publishes its name
-	// before it reports readiness.
-	named := func(m membership.Member) bool { return m.Name != "" }
-	return v.Level >= machine.HistorySince || !b.heldBack && !slices.ContainsFunc(v.Members, named)
+	return v.Level < b.floor() || b.role == raft.StateLeader && v.Level >= machine.HistorySince && !v.History.Known()
 }
 
 // beginHistoryCommand returns a BeginHistory command with a fresh ID.
@@ -51,31 +43,28 @@ func randomHistory() historyid.ID {
 	return historyid.ID{Lineage: max(binary.BigEndian.Uint64(b[:]), 1), History: max(binary.BigEndian.Uint64(b[8:]), 1)}
 }
 
-// historyGate holds the leader's state while the cluster is waiting for its history ID; see
-// awaitsHistory.
+// historyGate holds the state of a member that cannot serve yet; see cannotServe.
 type historyGate struct {
-	closed bool // closed is true while requests may be waiting for the history ID.
+	closed bool // closed is true while requests may be waiting.
 	// proposed is the time at which this leader last proposed a log entry with only the
 	// BeginHistory command.
 	proposed time.Duration
 }
 
-// advanceHistory proposes the commands that give a new or restored cluster its history ID. It
-// resumes the waiting requests when the ID has been applied, or when it turns out that the cluster
-// must serve without an ID.
+// advanceHistory proposes the commands that bring the cluster to the floor and give it a history ID.
+// It resumes the waiting requests when they have been applied.
 func (s *Stepper) advanceHistory() {
-	if s.established && s.awaitsHistory() {
+	if s.established && s.cannotServe() {
 		g := &s.history
-		if s.cfg.View().Level < machine.HistorySince {
+		if s.isBelowFloor() {
 			s.levels.raise()
-			s.heldBack = s.levels.stuck()
 		} else if g.proposed == 0 || s.now-g.proposed >= s.cfg.ElectionTimeout {
 			g.proposed = s.now
 			s.proposeCommands(s.beginHistoryCommand())
 		}
 	}
 	wasClosed := s.history.closed
-	s.history.closed = s.awaitsHistory()
+	s.history.closed = s.cannotServe()
 	if wasClosed && !s.history.closed {
 		s.proposals.releaseHeld()
 		s.resumeReads()

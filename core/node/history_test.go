@@ -48,26 +48,8 @@ func TestSilentInitialMemberDoesNotBlockNewCluster(t *testing.T) {
 	put := c.put(2, putBody(t, "k"))
 	c.ticks(25)
 	c.want(put, nil)
-	c.isolate()
-	c.ticks(5)
-	if !c.views[3].History.Known() {
-		t.Error("the cluster has no history ID after the initial member has returned")
-	}
-}
-
-func TestAnUpgradeAddsAHistoryAndKeepsAllRevisions(t *testing.T) {
-	c := newGroup(t, 3, onlyMemberSpeaks(3, machine.HistorySince-1))
-	put := c.put(2, putBody(t, "k"))
-	c.ticks(2)
-	c.want(put, nil)
-	c.ticks(20)
-	if c.views[1].History.Known() {
-		t.Fatal("the cluster has a history ID although a member cannot store it")
-	}
-	c.steps[3].cfg.Speaks = machine.Latest
-	c.ticks(20)
-	if v := c.views[3]; !v.History.Known() || v.KV.Rev() != 2 || v.KV.CompactRev() != -1 {
-		t.Errorf("history ID %q at revision %d, compacted at %d", v.History, v.KV.Rev(), v.KV.CompactRev())
+	if v := c.views[2]; !v.History.Known() || v.Level < machine.Floor {
+		t.Errorf("the cluster serves at level %d with the history ID %q", v.Level, v.History)
 	}
 }
 

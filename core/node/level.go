@@ -4,26 +4,30 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/internal/base/simbug"
 )
 
-// The levels type raises the cluster's feature level during a rolling upgrade. Each member reports
-// the level it supports in its heartbeat responses; release 0.1.0 reports none. Once all members,
-// including learners, support a higher level, the leader proposes it. Until then no command is
-// proposed that some member could not apply.
+// The levels type raises the cluster's feature level. Each member reports the level it supports in
+// its heartbeat responses. Once all members, including learners, support a higher level, the leader
+// proposes it. Until then no command is proposed that some member could not apply.
 //
 // An unreachable member prevents raising the level, because it may return with its old release. A
-// member that has never served is ignored; otherwise a new cluster could not enable authentication
-// until its last host started. If such a member later starts with an older release, it is rejected
-// and must be upgraded. The leader assumes that a member has never served if the member has
-// published no name and has sent the leader no message.
+// member that has never served is ignored; otherwise a new cluster could not use the latest
+// features until its last host started. If such a member later starts with an older release, it is
+// rejected and must be upgraded. The leader assumes that a member has never served if the member
+// has published no name and has sent the leader no message.
+//
+// Up to machine.Floor, the leader ignores all unreachable members, because it serves nothing until
+// then, and old data with a dead member must open. It still waits for a reachable member that
+// reports less, since the entry would stop that member or override its hold. If that member is a
+// voter, it gets the leadership, so that the members of its release keep serving.
 //
 // A member with Config.MaxLevel reports no more than that level, so every leader treats it like a
 // member of an earlier release. The hold is not stored, and ends when the member restarts without it.
@@ -47,18 +51,11 @@ func (c *Config) offeredLevel() machine.Level {
 func (l *levels) reset() { l.reported, l.raised, l.behind = map[uint64]machine.Level{}, 0, nil }
 
 // reportsIn reports whether the outgoing message m should carry this member's feature level.
-// Heartbeat responses carry it. While the cluster is at the first level, append responses carry it
-// too. They are sent before the first heartbeat, so a new cluster can raise its level and start
-// serving sooner.
+// Heartbeat responses carry it. Below the floor, append responses carry it too. They are sent before
+// the first heartbeat, so a new cluster can raise its level and start serving sooner.
 func (l *levels) reportsIn(m *raftpb.Message) bool {
-	switch m.GetType() {
-	case raftpb.MessageType_MsgHeartbeatResp:
-		return l.cfg.Speaks > machine.FirstLevel
-	case raftpb.MessageType_MsgAppResp:
-		return l.cfg.Speaks >= machine.HistorySince && l.cfg.View().Level == machine.FirstLevel
-	default:
-		return false
-	}
+	t := m.GetType()
+	return t == raftpb.MessageType_MsgHeartbeatResp || t == raftpb.MessageType_MsgAppResp && l.isBelowFloor()
 }
 
 // record stores the level reported in m. Late responses that reach a non-leader are ignored.
@@ -75,27 +72,27 @@ func (l *levels) raise() {
 	if !l.established || v.Level >= l.cfg.Speaks {
 		return
 	}
-	to := l.cfg.Speaks
+
+	to, reporting := l.cfg.Speaks, 0
 	for _, m := range v.Members {
-		if m.ID == l.cfg.ID {
-			continue
-		}
-		if simbug.On(simbug.LevelUnheard) && !l.contacts.inContact(m.ID) {
-			continue
-		}
-		if m.Name == "" && l.contacts.neverHeard(m.ID) {
-			continue
-		}
-		speaks := machine.FirstLevel
-		if l.contacts.inContact(m.ID) {
-			speaks = max(speaks, l.reported[m.ID])
+		speaks, reported := l.levelOf(m)
+		if reported && !m.IsLearner {
+			reporting++
+			if speaks < l.floor() && l.isBelowFloor() {
+				l.transferTo(m.ID, speaks)
+			}
 		}
 		if speaks < l.cfg.Speaks {
 			l.behind = append(l.behind, m.ID)
 		}
 		to = min(to, speaks)
 	}
-	if to > v.Level && (l.raised == 0 || l.now-l.raised >= l.cfg.ElectionTimeout) {
+
+	// A leader that is cut off must not take all others for dead: its entry may reach them later.
+	if reporting <= len(v.ConfState.GetVoters())/2 || to <= v.Level || to < l.floor() {
+		return
+	}
+	if l.raised == 0 || l.now-l.raised >= l.cfg.ElectionTimeout {
 		l.raised = l.now
 		commands := []machine.Command{{Kind: machine.RaiseLevel, Body: machine.EncodeRaiseLevel(to)}}
 		if to >= machine.HistorySince && !v.History.Known() {
@@ -105,16 +102,31 @@ func (l *levels) raise() {
 	}
 }
 
-// stuck reports whether some member is likely to block raising the feature level for a long time.
-// That is the case if the member runs a release without history IDs, or if its response is overdue.
-// Only the members that the last call of levels.raise found to be behind are considered.
-func (l *levels) stuck() bool {
-	c := l.contacts
-	overdue := !c.justResumed && !c.isStalled() && l.now-max(c.leaderSince, c.resumedAt) > 2*l.cfg.ElectionTimeout
-	return slices.ContainsFunc(l.behind, func(id uint64) bool {
-		speaks, reported := l.reported[id]
-		return overdue || reported && speaks < machine.HistorySince
-	})
+// levelOf returns the level up to which m lets the cluster rise, and whether m has reported it and is
+// still in contact. Otherwise the level is assumed.
+func (l *levels) levelOf(m membership.Member) (_ machine.Level, reported bool) {
+	speaks, reported := l.reported[m.ID]
+	switch c := l.contacts; {
+	case m.ID == l.cfg.ID:
+		return l.cfg.Speaks, true
+	case reported && c.inContact(m.ID):
+		return speaks, true
+	case m.Name == "" && c.neverHeard(m.ID), simbug.On(simbug.LevelUnheard) && !c.inContact(m.ID):
+		return l.cfg.Speaks, false
+	case c.hasListened():
+		return l.floor(), false
+	}
+	return machine.FirstLevel, false
+}
+
+// transferTo transfers leadership to a voter that keeps the cluster below the floor, unless a
+// transfer is under way.
+func (l *levels) transferTo(id uint64, speaks machine.Level) {
+	if l.r.AcceptsProposals() {
+		l.cfg.Logger.Warn("transferring leadership to a member that keeps the feature level too low for this release",
+			"to", formatID(id), "its-feature-level", speaks, "needed", l.floor())
+		l.r.TransferLeader(id)
+	}
 }
 
 // Behind returns the members that prevent raising the feature level because they run an older
@@ -127,9 +139,10 @@ func (s *Stepper) Behind() []uint64 { return s.levels.behind }
 // machine.ErrMixedReleases. The argument "what" names the feature in the error.
 //
 // Propose calls Allow for every command. Callers that set a new field in an existing command must
-// call Allow themselves.
+// call Allow themselves. Levels up to machine.Floor are allowed at once, because a command is not
+// proposed before the cluster has reached it.
 func (n *Node) Allow(ctx context.Context, what string, since machine.Level) error {
-	allowed := func() bool { return n.View().Level >= since }
+	allowed := func() bool { return max(n.View().Level, machine.Floor) >= since }
 	if allowed() {
 		return nil
 	}
@@ -163,21 +176,34 @@ func (n *Node) logLateHold() {
 	}
 }
 
-// behindLogInterval is how often the leader logs the members that prevent raising the level.
-const behindLogInterval = time.Minute
+const (
+	// behindLogInterval is how often the leader logs the members that prevent raising the level.
+	behindLogInterval = time.Minute
+	// floorLogInterval replaces behindLogInterval below the floor, where clients are waiting.
+	floorLogInterval = 5 * time.Second
+)
 
-// logBehind logs the members that prevent raising the feature level. It waits one interval first,
-// because mixed releases are normal during a rolling upgrade.
+// logBehind logs why the feature level does not rise. It waits one interval first, because mixed
+// releases are normal during a rolling upgrade.
 func (n *Node) logBehind(s *Stepper) {
-	behind := s.Behind()
-	if len(behind) == 0 {
+	v, behind, interval := n.View(), s.Behind(), behindLogInterval
+	// A member that has not applied an entry of the current term may only be catching up.
+	tooLow := s.isBelowFloor() && s.Leader() != 0 && v.Term >= s.Term()
+	if tooLow {
+		interval = floorLogInterval
+	}
+	if len(behind) == 0 && !tooLow {
 		n.behindSince = n.now()
 		return
 	}
-	if n.now()-n.behindSince < behindLogInterval {
+	if n.now()-n.behindSince < interval {
 		return
 	}
 	n.behindSince = n.now()
+
+	if len(behind) == 0 {
+		behind = []uint64{s.Leader()}
+	}
 	names := make([]string, len(behind))
 	for i, id := range behind {
 		names[i] = formatID(id)
@@ -185,7 +211,13 @@ func (n *Node) logBehind(s *Stepper) {
 			names[i] += " (" + m.Name + ")"
 		}
 	}
+	if tooLow {
+		n.cfg.Logger.Warn("this member serves no clients, because the cluster's feature level is too low: "+
+			"upgrade the other members, and remove --max-feature-level from each that has it",
+			"waiting-for", names, "feature-level", v.Level, "needed", s.floor())
+		return
+	}
 	n.cfg.Logger.Warn("cannot raise the cluster's feature level: some members run an earlier release or are unreachable, or hold the level with --max-feature-level; "+
 		"new features are unavailable until they are upgraded, started without that flag, or removed",
-		"members", names, "feature-level", n.View().Level, "speaks", s.cfg.Speaks)
+		"members", names, "feature-level", v.Level, "speaks", s.cfg.Speaks)
 }

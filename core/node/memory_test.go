@@ -104,19 +104,16 @@ func TestOnlyTheFirstLeaderSetsTheInitialQuota(t *testing.T) {
 	const initial, standard = 128 << 20, 2 << 30
 	for name, c := range map[string]struct {
 		initial, explicit int64
-		level             machine.Level
 		want              int64
 	}{
-		"small machine":      {initial: initial, want: initial},
-		"held feature level": {initial: initial, level: 2, want: initial},
-		"explicit quota":     {initial: initial, explicit: 1 << 30, want: 1 << 30},
-		"explicit default":   {initial: initial, explicit: standard, want: standard},
-		"earlier release":    {want: standard},
-		"without history ID": {level: 2, want: standard},
+		"small machine":    {initial: initial, want: initial},
+		"explicit quota":   {initial: initial, explicit: 1 << 30, want: 1 << 30},
+		"explicit default": {initial: initial, explicit: standard, want: standard},
+		"earlier release":  {want: standard},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ms := newClusterOn(t, 3, func(cfg *Config) {
-				cfg.InitialQuota, cfg.Machine.Settings.Quota, cfg.MaxLevel = c.initial, c.explicit, c.level
+				cfg.InitialQuota, cfg.Machine.Settings.Quota = c.initial, c.explicit
 			})
 			check := func(when string) {
 				<-time.After(3 * time.Second)

@@ -118,10 +118,11 @@ func (n *Node) isOutage(timeouts int) bool {
 
 // mayServeAlone reports whether the member's data is that of a cluster in which it has served
 // clients. A new or restored member has no name yet, and its cluster may lack a history ID.
+// Data below the floor is not served before a leader has raised its level.
 func (n *Node) mayServeAlone() bool {
 	v := n.View()
 	self, _ := n.findMember(n.Member.ID)
-	return self.Started() && (v.History.Known() || v.Level < machine.HistorySince) && n.Replayed() && !n.removalReported.Load()
+	return self.Started() && v.Level >= machine.Floor && v.History.Known() && n.Replayed() && !n.removalReported.Load()
 }
 
 // recordConfirmed stores t in the lock file, whose content earlier releases ignore. Their recovery

@@ -204,7 +204,9 @@ func (s *Stepper) Read(id uint64, deadline time.Duration) {
 }
 
 // canRequestRead reports whether a ReadIndex request may be sent.
-func (s *Stepper) canRequestRead() bool { return s.leader != 0 && !s.isLeaderNotReady() }
+func (s *Stepper) canRequestRead() bool {
+	return s.leader != 0 && !s.isBelowFloor() && !s.isLeaderNotReady()
+}
 
 // endRead reports the outcome of a read to its waiter, which is a lease renewal or a caller of
 // Read.

@@ -21,23 +21,21 @@ func TestWhichLeasesAreKeptWhenTheyRunOut(t *testing.T) {
 		leases, want string
 		tune         func(*StepperConfig)
 	}{
-		"most":                             {leases: "2i 2i 99i", want: "ss-"},
-		"half":                             {leases: "2i 2i 99ii", want: "gg-"},
-		"other keys are no registrations":  {leases: "2ihh 2i 99ii", want: "gg-"},
-		"nor do they count among all":      {leases: "2i 2i 99ihhll", want: "ss-"},
-		"locks and bare leases go":         {leases: "2ii 2i 2il 2 2h", want: "ssggs"},
-		"and are not at risk":              {leases: "2ii 2il 2h", want: "ggg"},
-		"nor count once they are gone":     {leases: "2il 2h 2 5ii", want: "gggg"},
-		"one has missed a renewal":         {leases: "2i 3i", want: "ss"},
-		"one has not missed any yet":       {leases: "2i 4i", want: "gs"},
-		"suspects are still at risk":       {leases: "2i 2i 5i", want: "sss"},
-		"but are not counted as gone":      {leases: "2i 2i 20i", want: "ssg"},
-		"all are recounted":                {leases: "2iiiil 2i 13i 99i", want: "ggs-"},
-		"a loss counts for a minute":       {leases: "2i 62i", want: "gs"},
-		"and no longer":                    {leases: "2i 63i", want: "gg"},
-		"without prefixes":                 {"2i 2i", "gg", func(c *StepperConfig) { c.Suspects.Below = nil }},
-		"while an earlier release runs":    {"2i 2i", "gg", func(c *StepperConfig) { c.Speaks = machine.LeaseSuspect.Since() - 1 }},
-		"at the first level that has them": {"2i 2i", "ss", func(c *StepperConfig) { c.Speaks = machine.LeaseSuspect.Since() }},
+		"most":                            {leases: "2i 2i 99i", want: "ss-"},
+		"half":                            {leases: "2i 2i 99ii", want: "gg-"},
+		"other keys are no registrations": {leases: "2ihh 2i 99ii", want: "gg-"},
+		"nor do they count among all":     {leases: "2i 2i 99ihhll", want: "ss-"},
+		"locks and bare leases go":        {leases: "2ii 2i 2il 2 2h", want: "ssggs"},
+		"and are not at risk":             {leases: "2ii 2il 2h", want: "ggg"},
+		"nor count once they are gone":    {leases: "2il 2h 2 5ii", want: "gggg"},
+		"one has missed a renewal":        {leases: "2i 3i", want: "ss"},
+		"one has not missed any yet":      {leases: "2i 4i", want: "gs"},
+		"suspects are still at risk":      {leases: "2i 2i 5i", want: "sss"},
+		"but are not counted as gone":     {leases: "2i 2i 20i", want: "ssg"},
+		"all are recounted":               {leases: "2iiiil 2i 13i 99i", want: "ggs-"},
+		"a loss counts for a minute":      {leases: "2i 62i", want: "gs"},
+		"and no longer":                   {leases: "2i 63i", want: "gg"},
+		"without prefixes":                {"2i 2i", "gg", func(c *StepperConfig) { c.Suspects.Below = nil }},
 	} {
 		// Run each case with and without a pause of the leader. After a pause, the lease clock is
 		// behind the real clock.

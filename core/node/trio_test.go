@@ -92,7 +92,7 @@ func unelectedGroup(t testing.TB, members []membership.Member, tune ...func(*Ste
 
 func (c *trio) start(id uint64, members []membership.Member, tune ...func(*StepperConfig)) {
 	c.t.Helper()
-	m, err := machine.New(machine.Config{}, members...)
+	m, err := machine.New(machine.Config{Speaks: nextLevel}, members...)
 	if err != nil {
 		c.t.Fatal(err)
 	}

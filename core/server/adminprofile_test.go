@@ -70,10 +70,7 @@ func demoteProfile(t *testing.T, s *Server, dir string) {
 
 	users := pb.NewAuthClient(conn)
 	check(users.RoleAdd(t.Context(), &pb.AuthRoleAddRequest{Name: "viewer"}))
-	cluster.Eventually(t, 20*time.Second, 10*time.Millisecond, "the feature level for roles", func() bool {
-		_, err := users.UserGrantRole(t.Context(), &pb.AuthUserGrantRoleRequest{User: p.User(), Role: "viewer"})
-		return err == nil
-	})
+	check(users.UserGrantRole(t.Context(), &pb.AuthUserGrantRoleRequest{User: p.User(), Role: "viewer"}))
 	check(users.UserRevokeRole(t.Context(), &pb.AuthUserRevokeRoleRequest{Name: p.User(), Role: auth.Root}))
 }
 

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -94,13 +93,11 @@ func (s *Server) recordAutoCompaction(ctx context.Context) {
 	}
 	const followerAttempts = 10
 	var err error
-	for attempt := 0; (attempt < followerAttempts || leads()) && !errors.Is(err, machine.ErrLevelHeld); attempt++ {
+	for attempt := 0; attempt < followerAttempts || leads(); attempt++ {
 		if s.node.View().Settings.AutoCompaction > 0 {
 			return
 		}
-		if err = s.node.Allow(ctx, "--initial-auto-compaction-retention", machine.AutoCompactionLevel); err == nil {
-			_, err = s.node.Propose(ctx, machine.SetSettings, machine.Settings{AutoCompaction: 1}.Encode(), auth.Root, 0)
-		}
+		_, err = s.node.Propose(ctx, machine.SetSettings, machine.Settings{AutoCompaction: 1}.Encode(), auth.Root, 0)
 		if err == nil {
 			s.log.Info("enabled automatic compaction for the new cluster: old revisions are discarded when the store nears its quota", "auto-compaction-retention", retentionAuto)
 			return

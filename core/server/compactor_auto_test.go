@@ -94,7 +94,6 @@ func TestAnExistingStoreKeepsItsHistoryUntilAutoIsSetAndThenRecovers(t *testing.
 	closeServer(t, s)
 
 	s, put = smallStore(t, dir, initialAuto)
-	waitUntil(t, "the feature level", func() bool { return s.node.Allow(t.Context(), "the test", 3) == nil })
 	if err := put(); !errors.Is(err, rpctypes.ErrNoSpace) || s.retentionInForce() != "0" || s.node.View().KV.CompactRev() > 0 {
 		t.Fatalf("after an upgrade: %v, retention %s, compacted at %d", err, s.retentionInForce(), s.node.View().KV.CompactRev())
 	}

@@ -76,7 +76,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) *Flags {
 		"serve restored or reverted data even while the old cluster runs, so that clients may write to both")
 	fs.BoolVar(&c.ForceNewCluster, "force-new-cluster", c.ForceNewCluster, "drop all other members and start a new cluster from this member's data, like 'muster ctl cluster recover'; remove the flag afterwards; it is not applied again while before-recovery.db is in the data directory")
 	fs.Uint8Var(&c.MaxFeatureLevel, "max-feature-level", c.MaxFeatureLevel, "keep the cluster's feature `level` from rising above this, so that an upgrade can be taken back; "+
-		"set it on all members, and remove it to finish the upgrade (0: no limit)")
+		"set it on all members, and remove it to finish the upgrade (at least 5, or 0 for no limit)")
 	fs.BoolVar(&c.UnsafeNoFsync, "unsafe-no-fsync", c.UnsafeNoFsync, "acknowledge writes before they reach the disk; can lose data, so use it only in tests")
 	fs.StringVar(&f.file, "config-file", "", "YAML configuration file whose keys are flag names; --config is an alias")
 	config.Alias(fs, "config", "config-file")

@@ -8,26 +8,15 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// holdsBelow reports whether --max-feature-level keeps the cluster from rising to the given level.
-func (c *Config) holdsBelow(level machine.Level) bool {
-	return c.MaxFeatureLevel != 0 && machine.Level(c.MaxFeatureLevel) < level
-}
-
-// validateHold rejects a hold under which a new cluster could never finish its set-up. An existing
-// member starts under any hold, even if it still has the flags of its first start.
+// validateHold rejects a hold at a level that this release does not serve.
 func (c *Config) validateHold() error {
-	var flag string
-	var needs machine.Level
-	switch {
-	case c.managed.founding:
-		flag, needs = "--init", machine.EnrollmentSince
-	case c.InitialRootPasswordFile != "" && c.FoundsNow():
-		flag, needs = "--initial-root-password-file", machine.AuthChange.Since()
+	if c.MaxFeatureLevel == 0 || machine.Level(c.MaxFeatureLevel) >= machine.Floor {
+		return nil
 	}
-	if c.holdsBelow(needs) {
-		return fmt.Errorf("--max-feature-level: %s needs feature level %d, but the limit is %d: raise the limit or remove it", flag, needs, c.MaxFeatureLevel)
-	}
-	return nil
+	return fmt.Errorf("--max-feature-level: %d is too low, because this release serves only from feature level %d: "+
+		"remove the flag or MUSTER_MAX_FEATURE_LEVEL from every member; if the cluster is below level %[2]d, "+
+		"restart each member with release 0.9.0 before you upgrade, or stop all members and upgrade them together",
+		c.MaxFeatureLevel, machine.Floor)
 }
 
 // announceHold logs the hold and exports it as a metric, if there is one.

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"context"
 	"time"
 
 	"google.golang.org/grpc"
@@ -9,8 +8,6 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/api/v2http"
-	"github.com/musterhq/muster/core/api/v3rpc"
-	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
 )
 
@@ -31,9 +28,6 @@ func (s *Server) mountV2() error {
 	return v2http.New(v2http.Config{
 		Conn: conn, Own: own, ClusterID: s.node.ClusterID(),
 		Status: s.statusV2, Followers: &s.followers,
-		Allow: func(ctx context.Context) error {
-			return v3rpc.Status(s.node.Allow(ctx, "writing through etcd's v2 API", machine.OriginsSince))
-		},
 	}).Register(s.router.Mount)
 }
 

@@ -38,9 +38,6 @@ type Node interface {
 	ReadLog(first uint64) *wal.Reader
 	// Room returns how many more writes the member can accept now, and its limit on pending writes.
 	Room() (free, of int)
-	// Allow returns nil once the cluster has reached the given feature level. The argument "what"
-	// is the name of the feature, for use in error messages.
-	Allow(ctx context.Context, what string, since machine.Level) error
 	// WaitReady blocks until the member knows a leader and has caught up.
 	WaitReady(ctx context.Context) error
 	// WaitReadable and InOutage concern a start without a quorum; see [node.Node.InOutage].

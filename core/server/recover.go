@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/node/recovery"
@@ -29,7 +28,7 @@ func (c *Config) forceNewCluster(ctx context.Context) error {
 		c.Logger.Warn(done+"; the flag was already applied at an earlier start", "to-do-it-again-rename", kept)
 		return nil
 	}
-	opts := c.RecoveryOptions()
+	opts := restore.Options{AdvanceRevision: true}
 	opts.Advise = func(text string) { c.Logger.Warn("--force-new-cluster: check the enrolled identities", "advice", text) }
 	s, revision, err := recovery.Recover(ctx, vfs.OS(), c.DataDir, opts)
 	switch {
@@ -42,12 +41,4 @@ func (c *Config) forceNewCluster(ctx context.Context) error {
 	c.Logger.Warn(done+"; this member is now a new single-member cluster", "given-up", strings.Join(s.OthersNames(), ","),
 		"may-be-lost", "writes that the other members acknowledged after "+s.LastHeard.UTC().Format(time.RFC3339), "revision", revision, "kept", kept)
 	return nil
-}
-
-// RecoveryOptions returns the options with which a starting member recovers its cluster.
-func (c *Config) RecoveryOptions() restore.Options {
-	if c.holdsBelow(machine.HistorySince) { // advancing the revision by the clock would raise the level
-		return restore.Options{BumpRevision: machine.FallbackBump, MarkCompacted: true}
-	}
-	return restore.Options{AdvanceRevision: true}
 }

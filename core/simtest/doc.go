@@ -22,7 +22,7 @@
 //     Every value is written once.
 //   - State survives a restart: everything that a view exports equals the checkpointed state
 //     (durability.go). Revisions that are not compacted keep their contents.
-//   - One run in four is a rolling upgrade from the last release (upgrade.go). No member may
+//   - One run in four is a rolling upgrade or a restart on old data (upgrade.go). No member may
 //     receive an unknown command, and all new features must work at the end.
 //   - The history ID is that of the first committed BeginHistory. It is set by the same log entry
 //     that raises the feature level.

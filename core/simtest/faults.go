@@ -8,7 +8,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/internal/files/vfs"
 )
@@ -298,7 +297,7 @@ func (w *World) heal() {
 			m.disk.cutAt = 0
 		}
 		m.freeDisk()
-		m.runAs(machine.Latest)
+		m.runAs(w.upgrade.to)
 		if m.pausedUntil > w.now {
 			m.pausedUntil = w.now
 			m.wake(m.incarnation)

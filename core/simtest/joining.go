@@ -225,8 +225,8 @@ func (w *World) unsettledMembers() (left []string) {
 			left = append(left, fmt.Sprintf("%s applied %d of %d", m.name, m.n.View().Index, w.oracle.lastIndex))
 		case p.Name != m.cfg.Name:
 			left = append(left, m.name+" has not published its name")
-		case m.n.View().Level != machine.Latest:
-			left = append(left, fmt.Sprintf("%s is at feature level %d, but all members support %d", m.name, m.n.View().Level, machine.Latest))
+		case m.n.View().Level != w.upgrade.to:
+			left = append(left, fmt.Sprintf("%s is at feature level %d, but all members support %d", m.name, m.n.View().Level, w.upgrade.to))
 		}
 	}
 	for _, m := range w.hosts() {

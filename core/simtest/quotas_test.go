@@ -12,7 +12,7 @@ func TestPrefixQuotasFollowTheSpecificationUnderFaults(t *testing.T) {
 	var refusals, installs int64
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint("seed=", seed+1), func(t *testing.T) {
-			opts := Options{Seed: seed + 1, Duration: 30 * time.Second, shape: small(), upgrading: seed == 0}
+			opts := Options{Seed: seed + 1, Duration: 30 * time.Second, shape: small(), oldData: seed == 0}
 			withQuotas(&opts)
 			stats, err := Run(t, opts)
 			if err != nil {

@@ -43,6 +43,8 @@ type Options struct {
 	older bool
 	// upgrading forces a rolling upgrade from the last release, regardless of the seed.
 	upgrading bool
+	// oldData forces a start on data below machine.Floor, regardless of the seed.
+	oldData bool
 	// users enables authentication and keeps changing permissions and enrolled identities.
 	users bool
 	// quotas makes clients set prefix quotas and write keys under those prefixes.

@@ -15,7 +15,7 @@ import (
 )
 
 var (
-	errNoHistory = errors.New("no member has reported the cluster's history ID: check that the members are reachable and upgraded, and that --max-feature-level does not hold the cluster below level 3")
+	errNoHistory = errors.New("no member has reported the cluster's history ID: check that the members are reachable and have a leader")
 	errRestored  = errors.New("the cluster was restored or replaced")
 )
 

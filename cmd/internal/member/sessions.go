@@ -182,7 +182,7 @@ func (r *sessionReaper) plan(ctx context.Context) (*machine.View, []reapChange) 
 func hasSessions(v *machine.View) bool {
 	sessions, _ := v.KV.Entries(prefixRange(keyspace.ConsulSessions))
 	locks, _ := v.KV.Entries(prefixRange(keyspace.ConsulLocks))
-	return v.Level >= machine.HistorySince && sessions+locks > 0
+	return sessions+locks > 0
 }
 
 // write makes the changes in batches, and reports whether any batch was accepted.

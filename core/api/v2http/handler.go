@@ -29,10 +29,6 @@ type Config struct {
 	ClusterID uint64
 	// Status returns the member's current status.
 	Status func() Status
-	// Allow blocks until the cluster supports recording the v2 action (such as "set" or "update")
-	// of each change. A cluster gains that support shortly after its first election. If Allow is
-	// nil, writes never wait.
-	Allow func(context.Context) error
 	// Followers holds the followers' response times.
 	Followers *Followers
 	// Timeout limits requests other than watches. The default is 7 s, as in etcd.

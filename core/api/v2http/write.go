@@ -27,11 +27,6 @@ type outcome struct {
 func (h *Handler) write(ctx context.Context, method string, r *request) (out outcome, err error) {
 	ctx, cancel := context.WithTimeout(ctx, h.cfg.Timeout)
 	defer cancel()
-	if h.cfg.Allow != nil {
-		if err := h.cfg.Allow(ctx); err != nil {
-			return out, err
-		}
-	}
 	// The first attempt may use a stale read. If planWrite returns an error for that state, the
 	// loop below reads again, linearizably, before it reports the error.
 	s, err := h.readPathState(ctx, r.path, true)

@@ -68,8 +68,8 @@ func (a *authServer) checkPassword(ctx context.Context, s *auth.State, attempt a
 func (a *authServer) publishLoginKey(ctx context.Context) bool {
 	v := a.node.View()
 	key, recent := a.tickets.Key(v.Auth)
-	if recent || v.Level < machine.EnrollmentSince {
-		return recent
+	if recent {
+		return true
 	}
 	res, err := a.node.Propose(ctx, machine.Enrollment, (&auth.Change{AddLoginKey: key}).Encode(), "", 0)
 	return err == nil && res.Err == nil

@@ -82,7 +82,7 @@ const enrollmentAdvice = `Enrollment is as it was when this data was saved:
   - Identities that were revoked since then are valid again. Check 'muster ctl identity list', and revoke them again.
   - Machines that enrolled since then must enroll again.
   - Tokens that had uses left were dropped. Create new ones with 'muster ctl token create'.
-    From feature level 5, those for several hosts are only suspended: see 'muster ctl token reinstate'.
+    Those that 'muster ctl token list' still shows are suspended: see 'muster ctl token reinstate'.
 `
 
 // Snapshot restores a snapshot file into cfg.Dir, for an initial member of a new cluster. All

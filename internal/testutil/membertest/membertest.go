@@ -39,7 +39,7 @@ type Member struct {
 	stop     func()
 	services []func(grpc.ServiceRegistrar)
 	mount    Mount
-	maxLevel machine.Level
+	speaks   machine.Level
 	suspects node.SuspectConfig
 }
 
@@ -97,10 +97,11 @@ func (m *Member) Replace(t *testing.T, backup *machine.View, opts restore.Option
 	m.start(t, disk)
 }
 
-// ReplaceAtLevel replaces the cluster with an empty one that is held at an earlier feature level.
+// ReplaceAtLevel replaces the cluster with an empty one that follows the rules of an earlier feature
+// level. It stands in for etcd, where a permission for a key does not include the key's flags.
 func (m *Member) ReplaceAtLevel(t *testing.T, level machine.Level) {
 	t.Helper()
-	m.maxLevel = level
+	m.speaks = level
 	m.Replace(t, nil, restore.Options{})
 }
 
@@ -119,7 +120,7 @@ func (m *Member) start(t *testing.T, disk vfs.FS) {
 	var users *authn.Users // set before the first client can log in
 	cfg := config(disk)
 	m.disk, m.Journal, m.Budget = disk, &journal.Journal{}, budget.New(64<<20)
-	cfg.Journal, cfg.MaxLevel, cfg.Suspects = m.Journal, m.maxLevel, m.suspects
+	cfg.Journal, cfg.Machine.Speaks, cfg.Suspects = m.Journal, m.speaks, m.suspects
 	cfg.Machine.LoggedIn = func(l machine.Login) { users.Learn(l.Auth, l.User, l.Digest, time.Unix(0, l.Time)) }
 	n, err := node.Open(t.Context(), cfg)
 	if err != nil {

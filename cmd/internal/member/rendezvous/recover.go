@@ -158,7 +158,8 @@ func (m *meeting) prepare(ctx context.Context, fresh string) (quorum int, _ erro
 			}
 			if err == nil {
 				own := map[string][]string{m.cfg.Name: m.cfg.InitialAdvertisePeerURLs}
-				_, err = restore.State(ctx, restore.Config{Dir: fresh, Name: m.cfg.Name, InitialCluster: own}, v, m.cfg.RecoveryOptions())
+				_, err = restore.State(ctx, restore.Config{Dir: fresh, Name: m.cfg.Name, InitialCluster: own}, v,
+					restore.Options{AdvanceRevision: true})
 			}
 			if err != nil {
 				return 0, err

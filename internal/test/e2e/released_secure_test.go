@@ -55,7 +55,7 @@ var secureSamples = []string{
 	"pod/admin/profile.json", "pod/data.replaced-*/log/*.wal",
 	"silent/checkpoints/*.db", "h7/agent/lease.json.checks",
 	"settings.yaml", "rollout/log/*.wal", "h8/agent/pod-services.json", "h9/agent/pod-registered",
-	"manual/login", "linked/us/log/*.wal",
+	"manual/login", "linked/us/log/*.wal", "work/log/*.wal",
 }
 
 // The samples' certificates are issued at this time, and their readers' clocks are set to an hour
@@ -245,6 +245,7 @@ func TestRecordReleasedSecureData(t *testing.T) {
 	s.recordRollout()
 	s.recordBoundLogin()
 	s.recordKeyLink()
+	s.recordWork()
 	for _, command := range []string{"pki init", "pki issue client ben", "pki revoke ben"} {
 		s.run(command)
 	}
@@ -395,6 +396,9 @@ func TestFilesOfEarlierSecureClustersOpen(t *testing.T) {
 				s.openBoundLogin()
 				s.openKeyLink()
 			}
+			if hasSuccessors(release) {
+				s.openWork()
+			}
 			s.openRestoredCluster(release)
 			s.requireNothingDiscarded()
 		})
@@ -409,6 +413,9 @@ func hasRollouts(release string) bool { return hasLevel5(release) && release != 
 
 // hasAuditors reports whether a release with a secureArchive is later than 0.7.0.
 func hasAuditors(release string) bool { return hasRollouts(release) && release != "f36195b" }
+
+// hasSuccessors reports whether a release with a secureArchive is later than 0.8.0.
+func hasSuccessors(release string) bool { return hasAuditors(release) && release != "25d697b" }
 
 // openOffline reads the files that need no running member.
 func (s *secureSite) openOffline() {

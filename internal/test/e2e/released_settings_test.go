@@ -38,12 +38,14 @@ func (s *secureSite) openSettingsFile() { s.admin("apply settings.yaml --check")
 func (s *secureSite) recordRollout() {
 	m := s.plainServer("rollout")
 	cl := connect(s.T, plainMember)
+	sidecar := s.recordDrainedSidecar(cl)
+
+	// The leader's first search dates an outage by the journal, which ignores the samples' clock. That
+	// search is over, because the drain has been recorded.
 	s.run(plainCtl + "service set absent --min-healthy=1")
 	cluster.Eventually(s.T, 2*time.Minute, time.Second, "the outage is recorded", func() bool {
 		return get(s.T, cl, hostrecord.VanishedKey("default", "absent")).Count > 0
 	})
-
-	sidecar := s.recordDrainedSidecar(cl)
 
 	put(s.T, cl, sampleSetting, "1")
 	client := must[*sdk.Client](s.T)(sdk.Open(s.Context(), sdk.Config{Endpoints: []string{plainMember}}))
@@ -80,9 +82,10 @@ func (s *secureSite) recordDrainedSidecar(cl *clientv3.Client) *process {
 	return sidecar
 }
 
-func (s *secureSite) openDrainedSidecar(cl *clientv3.Client, rev int64) {
+func (s *secureSite) openDrainedSidecar(release string, cl *clientv3.Client, rev int64) {
 	kv := get(s.T, cl, drainKey, clientv3.WithRev(rev)).Kvs[0]
-	if d, err := hostrecord.Decode[hostrecord.Drain](kv.Value); err != nil || d.Healthy != 2 || d.Created == 0 {
+	d, err := hostrecord.Decode[hostrecord.Drain](kv.Value)
+	if err != nil || d.Healthy != 2 || d.Created == 0 || (len(d.Instances) == 1) != hasSuccessors(release) {
 		s.Errorf("the record of the drain: got %+v, %v", d, err)
 	}
 
@@ -114,7 +117,7 @@ func (s *secureSite) openRollout(release string) {
 	if !offer.ValidFor(stored.Header.ClusterId, stored.Kvs[0].ModRevision) || string(offer.Value) != "2" {
 		s.Errorf("the offer: got %+v", offer)
 	}
-	if report := s.readReport(cl, rev); report.Using != offer.ID {
+	if report := s.readReport(cl, rev); report.Using != offer.ID || report.Successor != hasSuccessors(release) {
 		s.Errorf("the report: got %+v, want one that uses revision %d", report, offer.ID)
 	}
 	if hasAuditors(release) {
@@ -123,7 +126,7 @@ func (s *secureSite) openRollout(release string) {
 		if !offer.HideErrors || offer.Exits == nil || scoped != (release == "25d697b") {
 			s.Errorf("the offer's options: got %+v", offer)
 		}
-		s.openDrainedSidecar(cl, rev)
+		s.openDrainedSidecar(release, cl, rev)
 	}
 
 	kv = get(s.T, cl, hostrecord.VanishedKey("default", "absent"), clientv3.WithRev(rev)).Kvs[0]

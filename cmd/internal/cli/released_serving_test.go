@@ -33,8 +33,8 @@ type serving struct {
 	refused       [][2]string // failed requests and their responses
 }
 
-// TestReleasedAnswersStay sends every request that earlier releases supported to a real member,
-// registrar and DNS server.
+// TestReleasedAnswersStay sends every request that the previous release supported to a real
+// member, registrar and DNS server.
 func TestReleasedAnswersStay(t *testing.T) {
 	// MUSTER_TEST_SERVER may name the binary of an earlier release, in order to record its API.
 	if os.Getenv("MUSTER_TEST_SERVER") == "" {
@@ -81,7 +81,7 @@ func TestReleasedAnswersStay(t *testing.T) {
 		}
 		for _, r := range s.refused {
 			if served[r[0]] {
-				t.Errorf("%s fails, but earlier releases served it: %s.\n\t%s", r[0], compat.HTTP.Breaks, r[1])
+				t.Errorf("%s fails, but the previous release served it: %s.\n\t%s", r[0], compat.HTTP.Breaks, r[1])
 			}
 		}
 		// if a write failed, later responses differ, so comparing them is pointless

@@ -14,9 +14,13 @@ import (
 	"github.com/musterhq/muster/registrar"
 )
 
-// offered records cmd, its subcommands and their flags. Inherited flags are added to the argument
-// implied, and everything else to the argument now.
+// offered records cmd, its subcommands and their flags. Inherited flags and the commands that the
+// manual omits are added to the argument implied, and everything else to the argument now.
 func offered(cmd *cobra.Command, path string, now, implied compat.Offer) {
+	// The help omits the commands that "muster pki" shares with ctl, but the runbooks use them.
+	if cmd.Hidden && !strings.HasPrefix(path, "muster pki ") {
+		now = implied
+	}
 	cmd.InitDefaultHelpFlag()
 	now[path] = "command"
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) { offeredFlag(f, path, now) })
@@ -64,12 +68,9 @@ func TestReleasedFieldsOfTheRegistrarsFileStay(t *testing.T) {
 		default:
 			for f := range of.Fields() {
 				name, _, _ := strings.Cut(f.Tag.Get("yaml"), ",")
-				// A field tagged "-" is not part of the configuration file. Zero and Trust are kept
-				// here because the records of earlier releases list them under the name "-".
-				if name == "-" && f.Name != "Zero" && f.Name != "Trust" {
-					continue
+				if name != "-" {
+					fields(path+" "+name+":", f.Type)
 				}
-				fields(path+" "+name+":", f.Type)
 			}
 		}
 	}

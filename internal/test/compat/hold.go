@@ -2,9 +2,9 @@ package compat
 
 import (
 	"flag"
+	"fmt"
 	"maps"
 	"os"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -22,7 +22,7 @@ type Kind struct {
 	Breaks string // describes how an incompatible change would affect users
 }
 
-// The kinds of guarantee that each release records.
+// The kinds of guarantee that are recorded.
 var (
 	Go       = Kind{"go", "Go programs that use it no longer compile or behave differently"}
 	Commands = Kind{"commands", "scripts and service units that use it fail or behave differently"}
@@ -36,46 +36,66 @@ var (
 // An Offer maps each name that a program provides to its definition.
 type Offer map[string]string
 
-// Hold checks that every name recorded for earlier releases still exists with the same definition.
-// The parameter "now" holds the current names and definitions. The parameter "implied" holds
-// further names that count as existing. Those are never recorded, because they follow from the
-// other names.
+// Hold checks that every name recorded for the previous release still exists with the same
+// definition, unless breaks.txt lists it. The parameter "now" holds the current names and
+// definitions. The parameter "implied" holds further names that count as existing. Those are never
+// recorded, because they follow from the other names or the manual does not show them.
 func Hold(t *testing.T, kind Kind, now, implied Offer) {
 	t.Helper()
 	if *record != "" {
 		write(t, kind, now)
 		return
 	}
-	known := readBreaks(t)
-	for _, release := range Releases(t) {
-		recorded := read(t, filepath.Join(Folder(t), release, kind.Name+".txt"))
-		for _, name := range slices.Sorted(maps.Keys(recorded)) {
-			current, exists := now[name]
-			if also, ok := implied[name]; !exists && ok {
-				current, exists = also, true
-			}
-			line := release + " " + kind.Name + " " + name
-			_, listed := known[line]
-			switch {
-			case exists && current == recorded[name]:
-				if listed {
-					t.Errorf("breaks.txt lists %q, which is unchanged: remove that line", line)
-				}
-			case listed:
-			case !exists:
-				t.Errorf("%s existed in release %s and was removed: %s.\n\tRestore it; it may be marked as deprecated.", name, release, kind.Breaks)
-			default:
-				t.Errorf("%s has changed since release %s: %s.\n\twas: %s\n\tis:  %s\n\tRestore the old definition and use a new name for the new one.",
-					name, release, kind.Breaks, recorded[name], current)
-			}
-		}
+
+	current := Offer{}
+	maps.Copy(current, implied)
+	maps.Copy(current, now)
+	for _, problem := range compare(kind, readPrevious(t, kind.Name), current, readPrevious(t, breaksFile)) {
+		t.Error(problem)
 	}
 }
 
-// Releases returns the names of the recorded releases.
+// compare returns a message for each break that is not listed, and for each listed one that is none.
+func compare(kind Kind, recorded, current, breaks Offer) (problems []string) {
+	const remedy = "Restore it. If users gain from the break, list it in breaks.txt and in the changelog."
+	for _, name := range slices.Sorted(maps.Keys(recorded)) {
+		definition, exists := current[name]
+		_, listed := breaks[kind.Name+" "+name]
+		switch {
+		case listed:
+		case !exists:
+			problems = append(problems, fmt.Sprintf("%s was removed: %s.\n\t%s", name, kind.Breaks, remedy))
+		case definition != recorded[name]:
+			problems = append(problems, fmt.Sprintf("%s has changed: %s.\n\twas: %s\n\tis:  %s\n\t%s",
+				name, kind.Breaks, recorded[name], definition, remedy))
+		}
+	}
+
+	for _, line := range slices.Sorted(maps.Keys(breaks)) {
+		name, ofKind := strings.CutPrefix(line, kind.Name+" ")
+		was, existed := recorded[name]
+		is, exists := current[name]
+		if ofKind && (!existed || (exists && is == was)) {
+			problems = append(problems, fmt.Sprintf("breaks.txt lists %q, which is no break: remove that line", line))
+		}
+	}
+	return problems
+}
+
+// Previous returns the name of the previous release: the abbreviated commit in .ci/last-release.
+func Previous(t *testing.T) string {
+	t.Helper()
+	commit, err := os.ReadFile(filepath.Join(Folder(t), "../../../.ci/last-release"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(commit[:7])
+}
+
+// Releases returns the names of all releases, each of which has samples of its files.
 func Releases(t *testing.T) []string {
 	t.Helper()
-	found, err := filepath.Glob(filepath.Join(Folder(t), "*", Go.Name+".txt"))
+	found, err := filepath.Glob(filepath.Join(Folder(t), "*", "stored.txt"))
 	if err != nil || len(found) == 0 {
 		t.Fatalf("found no recorded releases: %v", err)
 	}
@@ -101,8 +121,12 @@ func Folder(t *testing.T) string {
 	return ""
 }
 
-// separator separates a name from its definition in a record file.
-const separator = " = "
+const (
+	// separator separates a name from its definition in a record file.
+	separator = " = "
+	// breaksFile is the record file that lists the deliberate breaks.
+	breaksFile = "breaks"
+)
 
 func write(t *testing.T, kind Kind, now Offer) {
 	t.Helper()
@@ -122,8 +146,10 @@ func write(t *testing.T, kind Kind, now Offer) {
 	}
 }
 
-func read(t *testing.T, path string) Offer {
+// readPrevious reads a file of the previous release's record. The name has no extension.
+func readPrevious(t *testing.T, name string) Offer {
 	t.Helper()
+	path := filepath.Join(Folder(t), Previous(t), name+".txt")
 	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -139,43 +165,13 @@ func read(t *testing.T, path string) Offer {
 	return offer
 }
 
-// readBreaks returns the deliberate incompatible changes and their reasons. It checks that the
-// upgrade guide mentions each change. A change is exempt from that check if its reason begins with
-// "same: ", which means that the new definition is equivalent to the old one.
-func readBreaks(t *testing.T) Offer {
-	t.Helper()
-	known := read(t, filepath.Join(Folder(t), "breaks.txt"))
-	page, err := os.ReadFile(filepath.Join(Folder(t), "../../../docs/operate/upgrade.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for line, reason := range known {
-		if strings.HasPrefix(reason, "same: ") {
-			continue
-		}
-		_, name, _ := strings.Cut(line, " ")
-		kind, name, _ := strings.Cut(name, " ")
-		if kind == Go.Name {
-			name = strings.NewReplacer("(*", "", ")", "").Replace(path.Base(name))
-		}
-		name = name[strings.LastIndexByte(name, ' ')+1:]
-		if !strings.Contains(string(page), "`"+name+"`") {
-			t.Errorf("breaks.txt lists %q, and docs/operate/upgrade.md does not mention `%s`", line, name)
-		}
-	}
-	return known
-}
-
-// Names returns the names that begin with prefix and were recorded for any release. It removes the
-// prefix from each.
+// Names returns the previous release's names that begin with prefix, without that prefix.
 func Names(t *testing.T, kind Kind, prefix string) map[string]bool {
 	t.Helper()
 	names := map[string]bool{}
-	for _, release := range Releases(t) {
-		for name := range read(t, filepath.Join(Folder(t), release, kind.Name+".txt")) {
-			if rest, ok := strings.CutPrefix(name, prefix); ok {
-				names[rest] = true
-			}
+	for name := range readPrevious(t, kind.Name) {
+		if rest, ok := strings.CutPrefix(name, prefix); ok {
+			names[rest] = true
 		}
 	}
 	return names

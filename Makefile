@@ -46,7 +46,7 @@ test-all: try-deps build
 test-sim:
 	@$(TEST) sim
 
-race: build ## Run the tests of concurrent packages under the race detector (PART=0)
+race: build ## Run the tests of concurrent packages under the race detector (QUICK=1)
 	@$(TEST) race $(PKGS)
 
 race-compile raced-in-full:

@@ -16,9 +16,9 @@ CONSUL ?= $(or $(wildcard $(BIN)/consul/bin/consul),consul)
 bench-discovery: build ## Compare the registry with Consul, which conda-forge packages (CONSUL=path)
 	$(BIN)/muster bench compare-discovery --consul $(CONSUL) $(ARGS)
 
-bench-fleet: build $(LEVEL_3) ## Measure up to 10,000 simulated hosts (ARGS='--parts fleet --sizes 1000', or ARGS=--help)
+bench-fleet: build ## Measure up to 10,000 simulated hosts (ARGS='--parts fleet --sizes 1000', or ARGS=--help)
 	$(GO) test -c -o $(BIN)/bench-fleet ./cmd/internal/fleet
-	@$(BIN)/bench-fleet --muster $(BIN)/muster --previous $(LEVEL_3) --consul $(CONSUL) $(ARGS)
+	@$(BIN)/bench-fleet --muster $(BIN)/muster --consul $(CONSUL) $(ARGS)
 
 bench-incidents: build ## Count the requests lost in incidents, beside Consul; needs root and takes hours (ONLY=app-crash SYSTEMS=muster RUNS=5 MUSTER=path SEED=n)
 	GO=$(GO) .ci/install incidents

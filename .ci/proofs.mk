@@ -76,23 +76,12 @@ link-chaos: ## Partition, freeze, restore and recreate three linked clusters
 
 # The last release's binary, for upgrade tests.
 PREVIOUS := $(BIN)/muster-$(shell cut -c1-7 .ci/last-release)
-# The platform test upgrades from 0.3.0, whose members have no history ID and whose agents write no
-# host record.
-PLATFORM_FROM := $(BIN)/muster-8d35abb
-# Release 0.5.0 is the last with a lower feature level.
-LEVEL_4 := $(BIN)/muster-26490a0
-# Release 0.4.0 is the last without host groups, and the baseline of the fleet benchmark.
-LEVEL_3 := $(BIN)/muster-d00787f
-# Release 0.6.0 is the last whose quota and compaction ignore a member's memory.
-AGEING_FROM := $(BIN)/muster-3364262
-# Release 0.7.0 is the last without auditors.
-BEFORE_AUDITORS := $(BIN)/muster-f36195b
-$(sort $(PREVIOUS) $(PLATFORM_FROM) $(LEVEL_4) $(LEVEL_3) $(AGEING_FROM) $(BEFORE_AUDITORS)): $(BIN)/muster-%:
+$(PREVIOUS): $(BIN)/muster-%:
 	GO=$(GO) .ci/build-version muster $* $@
 
-platform: build $(PLATFORM_FROM) ## Check lookups on members, agents and a link under random events (TIME=20m SEED=n EVENTS=restore,clone FOLLOW=used)
+platform: build $(PREVIOUS) ## Check lookups on members, agents and a link under random events (TIME=20m SEED=n EVENTS=restore,clone FOLLOW=used)
 	$(GO) test -c -o $(BIN)/platform ./internal/test/platform
-	@MUSTER_E2E_BINARY=$(BIN)/muster $(BIN)/platform -test.run '^TestLookups' -test.v -test.timeout 0 -time=$(TIME) -events=$(EVENTS) -follow=$(or $(FOLLOW),mixed) -previous=$(PLATFORM_FROM) $(CHAOS_SEED) $(ARGS)
+	@MUSTER_E2E_BINARY=$(BIN)/muster $(BIN)/platform -test.run '^TestLookups' -test.v -test.timeout 0 -time=$(TIME) -events=$(EVENTS) -follow=$(or $(FOLLOW),mixed) -previous=$(PREVIOUS) $(CHAOS_SEED) $(ARGS)
 
 platform-mutants: ## Check that the platform test finds each known bug
 	$(GO) build -tags simbugs -o $(BIN)/muster-simbugs ./cmd/muster
@@ -132,9 +121,8 @@ recovery-under-load: build ## Check that members with little spare CPU time reco
 crowd: ## Check that a member with 256 MiB survives reconnecting TLS clients; needs root (CLIENTS=3200)
 	$(GO) test ./internal/test/e2e -run TestASmallMemberSurvivesACrowd -v -count=1 -args -crowd=$(or $(CLIENTS),3200)
 
-ageing: $(AGEING_FROM) ## Check that members with 512 MiB survive history, a full store, an undo and an upgrade; needs root
-	$(GO) test ./internal/test/e2e -run TestSmallMembers -v -count=1 -timeout 30m -args \
-	  -ageing -ageing-from="$(abspath $(AGEING_FROM))"
+ageing: $(PREVIOUS) ## Check that members with 512 MiB survive history, a full store, an undo and an upgrade; needs root
+	$(GO) test ./internal/test/e2e -run TestSmallMembers -v -count=1 -timeout 30m -args -ageing
 
 light-user: $(ETCD) ## Measure a light user beside a heavy one, on Muster and etcd (ONLY=reads/muster)
 	$(GO) test ./internal/test/e2e -run 'TestALightUser/$(ONLY)' -v -count=1 -timeout 0 -args -light-user=8s -light-user-etcd="$(abspath $(ETCD))"
@@ -164,15 +152,9 @@ load-balancer: build ## Check what a site behind HAProxy loses when its member f
 compat: try-deps ## Run the end-to-end tests, including etcd's client and etcdctl
 	$(GO) test -count=1 -timeout 10m ./internal/test/e2e
 
-upgrades: $(PREVIOUS) $(BEFORE_AUDITORS) $(AGEING_FROM) $(LEVEL_4) $(LEVEL_3) ## Upgrade from every release and go back, under load and with old clients (TIME=1m)
-	$(GO) test ./internal/test/e2e -run 'TestClustersAreUpgraded|TestAProductionUpgrade' -v -count=1 -timeout 0 -args -previous="$(abspath $(PREVIOUS))" -upgrades=$(call time-or,20s)
-	$(GO) test ./internal/test/e2e -run TestAProductionUpgrade -v -count=1 -timeout 0 -args \
-	  -previous="$(abspath $(BEFORE_AUDITORS))"
-	$(GO) test ./internal/test/e2e -run TestAProductionUpgrade -v -count=1 -timeout 0 -args \
-	  -previous="$(abspath $(AGEING_FROM))"
-	$(GO) test ./internal/test/e2e -run TestAProductionUpgrade -v -count=1 -timeout 0 -args \
-	  -previous="$(abspath $(LEVEL_4))"
-	$(GO) test ./internal/test/e2e -run TestAProductionUpgrade -v -count=1 -timeout 0 -args -previous="$(abspath $(LEVEL_3))"
+upgrades: $(PREVIOUS) ## Upgrade from the last release and go back, under load and with its clients (TIME=1m)
+	$(GO) test ./internal/test/e2e -run 'TestClustersAreUpgraded|TestAProductionUpgrade' -v -count=1 -timeout 0 -args \
+	  -upgrades=$(call time-or,20s)
 
 third-parties: $(BIN)/bench-coredns ## Run unmodified third-party programs against real members (ONLY=regexp EXCEPT=regexp)
 	.ci/install all

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -16,25 +15,6 @@ import (
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
-
-// lastRelease builds the last release, from which the upgrade guide starts, and returns its path.
-func lastRelease(t *testing.T) string {
-	t.Helper()
-	commit, err := os.ReadFile("../.ci/last-release")
-	if err != nil {
-		t.Fatal(err)
-	}
-	prereq.Commit(t, string(commit[:7]))
-	target := "bin/muster-" + string(commit[:7])
-	if out, err := exec.Command("make", "-C", "..", target).CombinedOutput(); err != nil {
-		t.Fatalf("make %s: %v\n%s", target, err, out)
-	}
-	binary, err := filepath.Abs("../" + target)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return binary
-}
 
 // A reader follows a runbook on the production fixture.
 type reader struct {
@@ -243,7 +223,7 @@ func TestRunbooksWorkOnAUsedCluster(t *testing.T) {
 			t.Parallel()
 			var from string
 			if page == "operate/upgrade.md" {
-				from = lastRelease(t)
+				from = prereq.LastReleaseBinary(t)
 			}
 			cluster.WithProductionOf(t, from, func(p *cluster.Production) {
 				r := &reader{Production: p, t: t, pasted: map[string]string{}}

@@ -122,12 +122,11 @@ func (a *API) createSession(r *request) error {
 		return err
 	}
 	id := keyspace.NewSessionID(user)
-	// This read checks the caller's permission, and tells the client the cluster's history ID. Only
-	// a cluster whose members all support sessions has one.
+	// This read checks the caller's permission, and tells the client the cluster's history ID. etcd
+	// has none, and would never end a session.
 	l, err := a.readSessions(ctx, keyspace.ConsulSessions+id, false, false)
 	if a.cfg.Client.History() == "" && (err == nil || errors.Is(err, errSessionDenied) && !a.catalogHasHistory()) {
-		return refuseSession("sessions are not available until all members run this release: upgrade, start or remove the outdated members, " +
-			"and remove --max-feature-level from any member that has it")
+		return refuseSession("sessions need a cluster of Muster members, but this cluster has no history ID, like etcd")
 	}
 	if err != nil {
 		return err

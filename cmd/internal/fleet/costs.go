@@ -4,18 +4,17 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"time"
 )
 
 const idleCost, churnCost, changeCost = "idle: CPU of all members", "churn: CPU of all members", "CPU time per change"
 
-// runCosts measures the members' costs for three fleets of the first size, in turn: light clients,
-// wire hosts, and wire hosts with the previous release.
+// runCosts measures the members' costs for two fleets of the first size, in turn: light clients and
+// wire hosts.
 func runCosts(ctx context.Context, o *options) error {
-	const light, wire, previous = "light clients", "wire hosts", "previous release"
+	const light, wire = "light clients", "wire hosts"
 	r := o.report
 	r.beginTable(fmt.Sprintf("CPU time of the members for %d simulated hosts; %s changes/s", o.sizes[0], number(o.rate)))
-	measure := func(column string, o *options, adjust func(*fleet)) bool {
+	measure := func(column string, adjust func(*fleet)) bool {
 		return r.run(ctx, column, "costs", func() error {
 			f, err := newFleet(o, "costs-"+r.phaseSlug())
 			if err != nil {
@@ -27,19 +26,13 @@ func runCosts(ctx context.Context, o *options) error {
 		})
 	}
 	ratio := func(name, a, b string) float64 { return r.value(name, a) / r.value(name, b) }
-	hasLight := measure(light, o, func(*fleet) {})
-	hasWire := measure(wire, o, func(f *fleet) { f.firstWire = o.agents })
+	hasLight := measure(light, func(*fleet) {})
+	hasWire := measure(wire, func(f *fleet) { f.firstWire = o.agents })
 	if hasLight && hasWire {
 		r.add(
 			plain("idle: difference from light clients", 100*math.Abs(ratio(idleCost, wire, light)-1), "%").atMost(10),
 			plain("churn: difference from light clients", 100*math.Abs(ratio(churnCost, wire, light)-1), "%").atMost(10),
 		)
-	}
-	before := *o
-	// A host of that release rereads its records within a minute of a change.
-	before.muster, before.quietTime = o.previous, o.quietTime+time.Minute
-	if o.previous != "" && measure(previous, &before, func(f *fleet) { f.firstWire, f.released = o.agents, true }) && hasWire {
-		r.add(plain("CPU time per change of this release / that of the previous", ratio(changeCost, wire, previous), "×").atMost(0.4))
 	}
 	return nil
 }

@@ -23,7 +23,7 @@
 // # Parts
 //
 //   - check runs real agents and light clients against twin clusters, and compares their traffic.
-//   - costs compares the members' CPU time for light clients, for wire hosts, and in release 0.4.0.
+//   - costs compares the members' CPU time for light clients and for wire hosts.
 //   - fleet grows one fleet through the given sizes. At each, it measures changes, compares the idle
 //     members with a bare TLS server, and kills the leader. Finally it freezes all members, changes a
 //     role, restarts all agents and loses a fifth of the hosts. The bare server runs before each

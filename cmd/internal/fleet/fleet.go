@@ -41,7 +41,6 @@ type fleet struct {
 	// token is the file with the hosts' enrollment token. Hosts from the number firstWire are wire hosts.
 	token     string
 	firstWire int
-	released  bool // see hostSpec.Released
 
 	group    *cgroup.Group    // of the servers, or nil
 	memories []*cgroup.Memory // one for each server, or nil
@@ -299,7 +298,7 @@ func (f *fleet) startLight(ctx context.Context, size, atOnce int, used func(host
 	hosts := span(f.hosts, size)
 	f.light, f.changeable = append(f.light, hosts...), append(f.changeable, f.addHosts(size)...)
 	spec := func(host int) any {
-		spec := hostSpec{Host: host, Released: f.released, Checks: f.checks, Used: used(host), Wait: startTimeout}
+		spec := hostSpec{Host: host, Checks: f.checks, Used: used(host), Wait: startTimeout}
 		if host < f.firstWire {
 			spec.Args = f.agentFlags(hostName(host), hostAddr(host), f.lightDir, f.follow)
 		} else {

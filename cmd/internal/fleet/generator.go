@@ -35,14 +35,11 @@ type (
 	none = struct{}
 	// A hostSpec describes a simulated host.
 	hostSpec = struct {
-		Host  int
-		Args  []string // flags of the agent, without its services
-		Token string   // the file with the token of a wire host, or empty for a light client
-		// Released makes a wire host act as an agent of release 0.4.0, which holds no presence stream,
-		// and learns a record's revision from a write that fails.
-		Released bool
-		Checks   bool
-		Used     []service
+		Host   int
+		Args   []string // flags of the agent, without its services
+		Token  string   // the file with the token of a wire host, or empty for a light client
+		Checks bool
+		Used   []service
 		// Wait limits the wait until the client is registered and can answer for its services.
 		Wait time.Duration
 	}

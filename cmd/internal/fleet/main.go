@@ -42,14 +42,14 @@ var (
 )
 
 type options struct {
-	muster, previous, consul string
-	dir, lightDir, profiles  string
-	keep                     bool
-	parts, phases            []string
-	sizes, compareRates      []int
-	follow                   string
-	rate                     float64
-	checks                   bool
+	muster, consul          string
+	dir, lightDir, profiles string
+	keep                    bool
+	parts, phases           []string
+	sizes, compareRates     []int
+	follow                  string
+	rate                    float64
+	checks                  bool
 
 	agents, passwordHosts, largeFollowers int
 	lightClients, runs                    int
@@ -97,7 +97,6 @@ func (o *options) declare(f *pflag.FlagSet) {
 	f.Int64Var(&o.garbage, "garbage", 7000, "MiB of garbage that the generators may accumulate together while latencies are measured")
 	f.StringVar(&o.profiles, "profiles", "", "directory for each phase's CPU and heap profiles of the members, agents and a generator")
 	f.StringVar(&o.muster, "muster", "bin/muster", "path of the muster binary")
-	f.StringVar(&o.previous, "previous", "", "path of the binary of release 0.4.0, with which the part costs compares")
 	f.StringVar(&o.consul, "consul", "consul", "path of the consul binary")
 	f.StringVar(&o.dir, "dir", os.TempDir(), "directory on a disk, for the members, the real agents and the logs")
 	f.StringVar(&o.lightDir, "light-dir", "/dev/shm", "directory in memory, for the light clients")

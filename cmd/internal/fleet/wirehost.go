@@ -203,7 +203,7 @@ func (h *wireHost) run(ctx context.Context) {
 
 // hold adds the presence stream of the host's lease to s, unless that has been done.
 func (h *wireHost) hold(s *wireStreams) {
-	if s == nil || h.spec.Released || s.present.Swap(h.lease) == h.lease {
+	if s == nil || s.present.Swap(h.lease) == h.lease {
 		return
 	}
 	hello, ended := presence.Hello{Lease: h.lease, Port: presence.PortOf(s.conn.conn.LocalAddr())}, make(chan struct{})

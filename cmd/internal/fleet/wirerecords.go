@@ -22,7 +22,7 @@ type registration struct {
 	started time.Time
 	renewAt time.Time
 	// rereadAt is when the host reads its records again, or zero. An agent does that if a write has
-	// failed, and one of release 0.4.0 within a minute of any write.
+	// failed.
 	rereadAt time.Time
 	stored   map[instance]storedVersion
 	recorded bool // the host's own record is stored
@@ -81,12 +81,6 @@ func (h *wireHost) keepAlive(ctx context.Context, c *wireConn) (ttl int64, err e
 	node, request := hostName(h.spec.Host), &pb.LeaseKeepAliveRequest{ID: h.lease}
 	metadata := append([]string{pulse.AuditKey, pulse.Version, pulse.AuditKey, hostrecord.HostKey(node), pulse.AuditKey, hostrecord.AddressKey(node)}, requireLeader...)
 	var response pb.LeaseKeepAliveResponse
-	if h.spec.Released {
-		if err := c.call(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, metadata, request, &response); err != nil {
-			return 0, err
-		}
-		return response.GetTTL(), nil
-	}
 	r := h.renewals
 	if r != nil && r.conn == c && len(r.failed) == 0 {
 		c.send(r.id, request)
@@ -174,12 +168,6 @@ func (h *wireHost) write(ctx context.Context, c *wireConn) error {
 		txn.Failure = append(txn.Failure, opGet(key), opGet(i.ref().HealthKey()))
 		written[i] = version
 	}
-	if h.spec.Released && h.recorded && len(written) > 0 {
-		guess := &pb.TxnRequest{Compare: []*pb.Compare{{Key: txn.GetCompare()[0].GetKey(), Target: pb.Compare_MOD}}, Success: txn.GetSuccess(), Failure: txn.GetFailure()}
-		if err := c.call(ctx, pb.KV_Txn_FullMethodName, requireLeader, guess, new(pb.TxnResponse)); err != nil {
-			return err
-		}
-	}
 	if len(written) > 0 {
 		r := new(pb.TxnResponse)
 		if err := c.call(ctx, pb.KV_Txn_FullMethodName, requireLeader, txn, r); err != nil || !r.GetSucceeded() {
@@ -187,9 +175,6 @@ func (h *wireHost) write(ctx context.Context, c *wireConn) error {
 		}
 		for i, version := range written {
 			h.stored[i] = storedVersion{version, r.GetHeader().GetRevision()}
-		}
-		if h.spec.Released && h.rereadAt.IsZero() {
-			h.rereadAt = time.Now().Add(50 * time.Second) // and then at the next renewal
 		}
 	}
 	return h.record(ctx, c)

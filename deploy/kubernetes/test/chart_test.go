@@ -141,7 +141,7 @@ func TestUnsupportedValuesAreRejected(t *testing.T) {
 		"secure: true\n" + secured:                                   "set only one",
 		"env: {MUSTER_FORCE_NEW_CLUSTER: true}":                      "set recovery.cluster",
 		"extraEnv: [{name: ETCD_FORCE_NEW_CLUSTER, value: '1'}]":     "set recovery.cluster",
-		"{secure: true, env: {MUSTER_MAX_FEATURE_LEVEL: 3}}":         "feature level 4",
+		"env: {MUSTER_MAX_FEATURE_LEVEL: 4}":                         "feature level 5",
 		"env: {MUSTER_INIT: muster-0}":                               "secure=true",
 		"recovery: {member: muster-0}":                               "old cluster's ID",
 		"recovery: {cluster: ab12, member: muster-3}":                "one of muster-0, muster-1, muster-2;",

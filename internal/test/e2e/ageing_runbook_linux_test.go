@@ -13,7 +13,7 @@ import (
 
 // The members have half of smallMemory here, so that less data outgrows them.
 func TestSmallMembersThatCannotStartAreBroughtBackByTheRunbook(t *testing.T) {
-	if *ageingFrom == "" {
+	if !*ageing {
 		t.Skip("run it with make ageing")
 	}
 	const memory = smallMemory / 2
@@ -24,7 +24,8 @@ func TestSmallMembersThatCannotStartAreBroughtBackByTheRunbook(t *testing.T) {
 	compact := blocks[0][1]
 	settings := strings.Replace(blocks[1][1], fmt.Sprint(budget.StoreCapacity(smallMemory)), fmt.Sprint(quota), 1)
 
-	withSmallCluster(t, *ageingFrom, func(c *smallCluster) {
+	withSmallCluster(t, muster, func(c *smallCluster) {
+		c.liftLimits()
 		c.writeLargeValues("/needed/", 100, 4<<20)
 		digest := digestPrefix(t, c.client, "/needed/")
 		c.writeLargeValues("/unneeded/", math.MaxInt64, memory)
@@ -32,8 +33,6 @@ func TestSmallMembersThatCannotStartAreBroughtBackByTheRunbook(t *testing.T) {
 			m.Kill()
 		}
 		for _, m := range c.Members() {
-			m.Install(muster)
-			m.Configure("MUSTER_AUTO_COMPACTION_RETENTION=0")
 			c.setMemory(m, memory)
 			c.requireKillAtStart(m)
 		}

@@ -2,41 +2,51 @@ package e2e
 
 import (
 	"errors"
-	"flag"
+	"fmt"
 	"math"
-	"os"
-	"path/filepath"
 	"testing"
 
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/sdk"
 )
 
-var ageingFrom = flag.String("ageing-from", "", "`binary` of release 0.6.0, which creates large stores (make ageing)")
-
 func TestSmallMembersWithLargeStoresAreUpgradedAndTakenBack(t *testing.T) {
-	if *ageingFrom == "" {
+	if !*ageing {
 		t.Skip("run it with make ageing")
 	}
 
+	old := prereq.LastReleaseBinary(t)
 	t.Run("history", func(t *testing.T) {
-		withSmallCluster(t, *ageingFrom, func(c *smallCluster) { c.upgradeLargeStore(100) })
+		withSmallCluster(t, old, func(c *smallCluster) { c.upgradeLargeStore(old, 100) })
 	})
 	t.Run("live data", func(t *testing.T) {
-		withSmallCluster(t, *ageingFrom, func(c *smallCluster) { c.upgradeLargeStore(math.MaxInt64) })
+		withSmallCluster(t, old, func(c *smallCluster) { c.upgradeLargeStore(old, math.MaxInt64) })
 	})
+}
+
+const largeQuota = 2 << 30
+
+// liftLimits lets the store outgrow the members' memory, as that of an old cluster may have.
+func (c *smallCluster) liftLimits() {
+	for _, m := range c.Members() {
+		m.Configure(fmt.Sprint("MUSTER_QUOTA_BACKEND_BYTES=", largeQuota), "MUSTER_AUTO_COMPACTION_RETENTION=0")
+	}
+	c.restartAll(func(m *cluster.Host) { m.Stop() })
+	c.await("the quota is raised", func() bool { return c.catchUp(c.Host("m1")).DBSizeQuota == largeQuota })
 }
 
 // upgradeLargeStore writes more than a new cluster would hold to at most the given number of keys.
 // It then upgrades the cluster and takes it back. A store that stays large first gets many more
 // writes, which outrun its checkpoints, and a crash.
-func (c *smallCluster) upgradeLargeStore(keys int64) {
-	const prefix, volume, oldQuota = "/old/", 200 << 20, 2 << 30
+func (c *smallCluster) upgradeLargeStore(old string, keys int64) {
+	const prefix, volume = "/old/", 200 << 20
 	capacity := budget.StoreCapacity(smallMemory)
+	c.liftLimits()
 	first := c.catchUp(c.Host("m1")).Header.Revision
 
-	c.runPhase("writes to 0.6.0", func() { c.writeLargeValues(prefix, keys, volume) })
+	c.runPhase("writes to the last release", func() { c.writeLargeValues(prefix, keys, volume) })
 	if size := c.catchUp(c.Host("m1")).DBSizeInUse; size <= capacity {
 		c.t.Fatalf("the store has %d MiB, want more than the capacity of %d", size>>20, capacity>>20)
 	}
@@ -45,7 +55,8 @@ func (c *smallCluster) upgradeLargeStore(keys int64) {
 	// The upgrade guide holds the feature level for as long as a rollback must be possible.
 	level := productionLevel(c.Production)
 	for _, m := range c.Members() {
-		m.Configure("MUSTER_MAX_FEATURE_LEVEL=" + level)
+		m.Configure("MUSTER_MAX_FEATURE_LEVEL="+level,
+			"MUSTER_QUOTA_BACKEND_BYTES=0", "MUSTER_AUTO_COMPACTION_RETENTION=auto")
 	}
 
 	ledger, verifyLedger := c.startLedger()
@@ -57,7 +68,7 @@ func (c *smallCluster) upgradeLargeStore(keys int64) {
 			c.awaitWriters(ledger)
 		}
 
-		c.requireQuota(oldQuota)
+		c.requireQuota(largeQuota)
 		c.requireDigest(prefix, digest)
 		verifyLedger()
 	}
@@ -72,11 +83,10 @@ func (c *smallCluster) upgradeLargeStore(keys int64) {
 			c.awaitCompaction(before.Header.Revision, max(capacity, before.DBSizeInUse+capacity/2))
 		})
 		c.runPhase("crash", func() { c.restartAll((*cluster.Host).Kill) })
-		c.awaitShortLogs()
 	}
 
 	c.runPhase("rollback", func() {
-		install(*ageingFrom)
+		install(old)
 		c.AwaitService()
 	})
 	ledger.stop()
@@ -88,21 +98,6 @@ func (c *smallCluster) awaitCompaction(rev, size int64) {
 		c.await(m.Name+" has compacted its history", func() bool {
 			_, err := c.direct[m.Name].Get(c.t.Context(), "greeting", sdk.WithRev(rev))
 			return errors.Is(err, sdk.ErrCompacted) && c.catchUp(m).DBSizeInUse <= size
-		})
-	}
-}
-
-// awaitShortLogs waits until the checkpoints have caught up with the writes, as the upgrade guide asks.
-func (c *smallCluster) awaitShortLogs() {
-	for _, m := range c.Members() {
-		c.await(m.Name+" has a log of at most a third of its memory", func() bool {
-			var size int64
-			for _, name := range must[[]string](c.t)(filepath.Glob(m.Path("var/lib/muster/data/log/*.wal"))) {
-				if info, err := os.Stat(name); err == nil {
-					size += info.Size()
-				}
-			}
-			return size > 0 && size <= smallMemory/3
 		})
 	}
 }

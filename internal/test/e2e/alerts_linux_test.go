@@ -404,11 +404,12 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 		}
 		return []string{"MusterWatchersBehind"}
 	},
-	"two releases": func(t *testing.T, watch func(...*Member)) []string {
-		dir := t.TempDir()
-		buildRelease(t, "879c6ff", dir) // this release has a lower feature level
+	"a held level": func(t *testing.T, watch func(...*Member)) []string {
+		// This release cannot be held below the level that it supports, but the last one can.
 		c := newCluster(t, 3, slowElectionFlags...)
-		c.Members[0].Program = filepath.Join(dir, "muster")
+		for _, m := range c.Members {
+			m.Program, m.Env = prereq.LastReleaseBinary(t), []string{holdAt(lowHold)}
+		}
 		c.StartAll(t)
 		watch(c.Members...)
 		return []string{"MusterUpgradeUnfinished"}

@@ -112,9 +112,6 @@ func TestStrictReconfigCheckFollowsReceivingMember(t *testing.T) {
 	lax := c.Members[1]
 	lax.Args = append(lax.Args, "--strict-reconfig-check=false")
 	c.StartAll(t)
-	// Wait for the cluster's feature level to rise. Until then, the leader's
-	// --strict-reconfig-check setting applies to all requests, as in earlier releases.
-	lax.Await(t, waitTimeout, "raised the cluster's feature level")
 	c.MakeLeader(t, connect(t, c.Endpoints()...), c.Members[0])
 	c.Members[2].Kill()
 	add := func(m *Member) error {

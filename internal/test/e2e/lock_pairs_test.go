@@ -22,10 +22,9 @@ type contender struct {
 	etcd, trims bool
 }
 
-// checkLockPairs makes each kind of client wait for each other kind. old is the given release's
+// checkLockPairs makes each kind of client wait for each other kind. old is the last release's
 // binary, whose ctl also stands for its Go packages.
-func checkLockPairs(t *testing.T, release, old string) {
-	oldTrims := release == "f36195b" // 0.7.0
+func checkLockPairs(t *testing.T, old string) {
 	c := newCluster(t, 2)
 	c.Members[1].Program = old
 	c.StartAll(t)
@@ -43,8 +42,8 @@ func checkLockPairs(t *testing.T, release, old string) {
 		{name: "HTTP", acquire: acquireOverHTTP(member.URL(member.Client)), trims: true},
 		{name: "etcd's Go client", acquire: acquireWithEtcd(etcd), etcd: true},
 		{name: "etcdctl", acquire: acquireByCommand(prereq.Program(t, "etcdctl"), endpoint), etcd: true},
-		{name: "the released ctl", acquire: acquireByCommand(old, "ctl", endpoint), trims: oldTrims},
-		{name: "the released service", acquire: acquireByService(connect(t, oldMember.Client)), trims: oldTrims},
+		{name: "the released ctl", acquire: acquireByCommand(old, "ctl", endpoint)},
+		{name: "the released service", acquire: acquireByService(connect(t, oldMember.Client))},
 	}
 	var names sync.WaitGroup // they mostly wait, so run more at once than t.Parallel would
 	defer names.Wait()

@@ -110,16 +110,11 @@ func startRecipeClient(t *testing.T, binary string, spec recipeSpec, w *cluster.
 // recipeWorkerEnv, that program acts as a worker that uses the released SDK and recipes.
 func buildReleasedWorker(t *testing.T) string {
 	t.Helper()
-	commit := strings.TrimSpace(string(read(t, filepath.Join("..", "..", "..", ".ci", "last-release"))))
-	binary := filepath.Join(t.TempDir(), "released-worker")
-	source, suite := releaseSource(t, commit), "./internal/test/e2e"
-	if _, err := os.Stat(filepath.Join(source, suite)); err != nil {
-		suite = "./cmd/muster/e2e" // the package's location up to release 0.3.0
-	}
-	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-trimpath", "-buildvcs=false", "-o", binary, suite)
+	binary, source := filepath.Join(t.TempDir(), "released-worker"), releaseSource(t)
+	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-trimpath", "-buildvcs=false", "-o", binary, "./internal/test/e2e")
 	cmd.Dir, cmd.Env = source, append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build the worker of release %s: %v\n%s", commit, err, out)
+		t.Fatalf("build the worker of the last release: %v\n%s", err, out)
 	}
 	return binary
 }

@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,6 +19,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
@@ -278,8 +278,7 @@ func TestReleasedSubscribersReadNewCursors(t *testing.T) {
 	if *recipesFor == 0 {
 		t.Skip("run by make recipes-chaos")
 	}
-	dir := t.TempDir()
-	buildRelease(t, strings.TrimSpace(string(read(t, filepath.Join("..", "..", "..", ".ci", "last-release")))), dir)
+	old := prereq.LastReleaseBinary(t)
 	endpoint := startCluster(t, 1).Endpoints()[0]
 	client := must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{endpoint}}))
 	defer client.Close()
@@ -307,7 +306,7 @@ func TestReleasedSubscribersReadNewCursors(t *testing.T) {
 	}
 	expect := func(cursor, want, warning string) {
 		t.Helper()
-		r := runProgram(t, nil, "", filepath.Join(dir, "muster"),
+		r := runProgram(t, nil, "", old,
 			"ctl", "--endpoints", endpoint, "topic", "subscribe", "orders", "--cursor", cursor, "--count=1")
 		warned := strings.Contains(r.stderr, warning) && (warning != "" || r.stderr == "")
 		if r.code != 0 || r.stdout != want+"\n" || !warned {

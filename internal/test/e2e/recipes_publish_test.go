@@ -3,12 +3,8 @@ package e2e
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -21,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/test/e2e/testdata/publisher/pubload"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk"
 )
@@ -45,28 +42,9 @@ func startPublishLoad(t *testing.T, name string, goroutines int, endpoints ...st
 	return l
 }
 
-// buildReleasedPublisher builds muster and testdata/publisher from the last release into a directory.
-func buildReleasedPublisher(t *testing.T) string {
-	commit := strings.TrimSpace(string(read(t, filepath.Join("..", "..", "..", ".ci", "last-release"))))
-	source, dir, path := releaseSource(t, commit), t.TempDir(), "./internal/test/e2e/testdata/publisher"
-	err := errors.Join(os.RemoveAll(filepath.Join(source, path)),
-		os.CopyFS(filepath.Join(source, path), os.DirFS(filepath.Join("testdata", "publisher"))))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	cmd := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w",
-		"-o", dir+string(filepath.Separator), "./cmd/muster", path)
-	cmd.Dir, cmd.Env = source, append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build the publisher of release %s: %v\n%s", commit, err, out)
-	}
-	return dir
-}
-
-func startReleasedLoad(t *testing.T, dir, name string, endpoints ...string) *publishLoad {
+func startReleasedLoad(t *testing.T, binary, name string, endpoints ...string) *publishLoad {
 	l := &publishLoad{name: name, out: program.NewOutput()}
-	p := start(t, l.out, "", nil, filepath.Join(dir, "publisher"), append([]string{name}, endpoints...)...)
+	p := start(t, l.out, "", nil, binary, append([]string{name}, endpoints...)...)
 	l.stop = func() {
 		p.Signal(t, syscall.SIGTERM)
 		p.Wait(t, settleTime)
@@ -144,7 +122,7 @@ func TestPublishersUnderFaults(t *testing.T) {
 	t.Parallel()
 	released := ""
 	if *recipesFor > 0 {
-		released = buildReleasedPublisher(t)
+		released = buildAgainstRelease(t, "publisher")
 	}
 	c := startCluster(t, 3)
 	agent, balancer := startClientAgent(t, c), cluster.StartProxy(t, c.Endpoints()[0])
@@ -193,7 +171,7 @@ func TestPublishersUnderFaults(t *testing.T) {
 			m.Resume(t)
 		}, func() {
 			m := c.Members[rand.IntN(len(c.Members))]
-			m.Program = either(m.Program == muster, filepath.Join(released, "muster"), muster)
+			m.Program = either(m.Program == muster, prereq.LastReleaseBinary(t), muster)
 			kill(m)
 		})
 	}

@@ -14,9 +14,6 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/internal/keyspace"
 )
@@ -120,19 +117,9 @@ func (x *roleMatrix) protected(t *testing.T) string {
 		pb.NewAuthClient(admin).AuthStatus(t.Context(), &pb.AuthStatusRequest{})).AuthRevision)
 }
 
-// knowsAuditors reports whether the member is of a release after 0.7.0.
-func (x *roleMatrix) knowsAuditors(t *testing.T) bool {
-	err := firstReply(t.Context(), x.clients["default"], "musterpb.Enrollment/RolePreview", wrapperspb.Bytes(nil))
-	return status.Code(err) != codes.Unimplemented
-}
-
 func TestOperatorsAndAuditorsCanDoTheirWorkAndNoMore(t *testing.T) {
 	t.Parallel()
-	x := startRoleMatrix(t, muster)
-	if !x.knowsAuditors(t) {
-		t.Fatal("the member does not know auditors")
-	}
-	x.check(t)
+	startRoleMatrix(t, muster).check(t)
 }
 
 // check also runs against the last release, in TestClustersAreUpgradedUnderLoad.
@@ -180,10 +167,6 @@ func (x *roleMatrix) checkAuditor(t *testing.T) {
 	want := x.ctlAs(t, "default", "apply -w json "+file, 0, "cart/")
 	x.ctlAs(t, "auditor", "apply --yes "+file, 1, "root role")
 	x.ctlAs(t, "operator", "settings", 1, "--for auditor")
-	if !x.knowsAuditors(t) {
-		x.ctlAs(t, "auditor", "settings", 1, "after 0.7.0")
-		return
-	}
 
 	if got := x.ctlAs(t, "auditor", "settings", 0); got != now {
 		t.Errorf("an auditor's settings are\n%s\nwant\n%s", got, now)

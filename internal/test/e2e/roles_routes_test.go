@@ -67,7 +67,6 @@ func refusedMethods() map[string]proto.Message {
 
 // checkMethods calls every method of the access table. A member serves no others.
 func (x *roleMatrix) checkMethods(t *testing.T) {
-	knowsAuditors := x.knowsAuditors(t)
 	for _, m := range access.Methods() {
 		if m.Access == access.Public || slices.Contains(openMethods, m.Name) {
 			continue
@@ -88,7 +87,7 @@ func (x *roleMatrix) checkMethods(t *testing.T) {
 			x.requireNoSecret(t, m.Name, reply)
 			isRefused := strings.Contains(reply+status.Convert(err).Message(), "permission denied")
 			isMissing := x.Binary != muster && status.Code(err) == codes.Unimplemented
-			if role == "auditor" && isForAuditors && knowsAuditors {
+			if role == "auditor" && isForAuditors {
 				if err != nil {
 					t.Errorf("%s as %s: %v", m.Name, role, err)
 				}
@@ -177,14 +176,11 @@ var routeInputs = []struct{ part, query, body string }{
 
 // checkRoutes requests every route that the member has mounted.
 func (x *roleMatrix) checkRoutes(t *testing.T) {
-	baseline, knowsAuditors := x.proxyAs(t, "metrics"), x.knowsAuditors(t)
+	baseline := x.proxyAs(t, "metrics")
 	routes := append(servedRoutes(t, x.Members[0], httpUser{url: "http://" + baseline}),
 		"GET /v2/keys/big", "PUT /v2/keys/big", "DELETE /v2/keys/big", "DELETE /v2/auth/enable",
 		"GET /v2/auth/users", "GET /v2/auth/roles", "DELETE /v2/auth/users/bob", "DELETE /v2/auth/roles/shop")
 	for role, extra := range extraRoutes {
-		if role == "auditor" && !knowsAuditors {
-			extra = nil
-		}
 		addr := x.proxyAs(t, role)
 		for _, route := range routes {
 			base, _ := tryRoute(t, baseline, route)
@@ -201,7 +197,7 @@ func (x *roleMatrix) checkRoutes(t *testing.T) {
 
 	var me struct{ Root, Auditor bool }
 	err := json.Unmarshal([]byte(mustRequest(t, "", "GET", x.proxyAs(t, "auditor")+"/v1/inspect/whoami", "")), &me)
-	if err != nil || me.Root || me.Auditor != knowsAuditors {
+	if err != nil || me.Root || !me.Auditor {
 		t.Errorf("an auditor's whoami is %+v (%v)", me, err)
 	}
 }

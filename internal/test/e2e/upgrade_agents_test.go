@@ -23,21 +23,10 @@ services: [{name: api, ports: {http: 80}, checks: [{ttl: 1h}]}]
 templates: [{dest: out, contents: '{{range service "api"}}{{.Address}} {{end}}{{keyOrDefault "config/round" ""}}'}]
 `
 
-// hasAgent reports whether a release has the commands agent and link.
-func hasAgent(t *testing.T, binary string) bool {
-	t.Helper()
-	return strings.Contains(runProgram(t, nil, "", binary, "agent", "--help").stdout, "--consul-listen")
-}
-
-// startAgents starts an agent of the current version. If the earlier release has an agent command,
-// it also starts an agent of that release.
+// startAgents starts an agent of the current version, and one of the earlier release.
 func (u *upgrade) startAgents(t *testing.T) {
 	t.Helper()
-	binaries := []string{muster}
-	if hasAgent(t, u.old) {
-		binaries = append(binaries, u.old)
-	}
-	for i, binary := range binaries {
+	for i, binary := range []string{muster, u.old} {
 		a := &upgradeAgent{node: fmt.Sprint("agent", i+1), addr: fmt.Sprint("10.0.1.", i+1), binary: binary}
 		a.agentHost = newAgentHost(t, t.TempDir(), fmt.Sprintf(upgradeAgentConfig, a.node, a.addr))
 		a.start(t, binary, u.Endpoints()...)

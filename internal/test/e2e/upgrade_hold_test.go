@@ -3,15 +3,22 @@ package e2e
 import (
 	"fmt"
 	"os"
-	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
-// holdAt returns the variable that holds the feature level. Unlike the flag, it does not stop a
-// release that lacks the setting.
+// lowHold is a level at which release 0.9.0 can be held, and this release cannot.
+const lowHold = int(machine.Floor) - 1
+
+// holdAt returns the variable that holds the feature level.
 func holdAt(level int) string { return fmt.Sprint("MUSTER_MAX_FEATURE_LEVEL=", level) }
 
 func restartWith(t *testing.T, m *Member, env ...string) {
@@ -30,71 +37,33 @@ func requireText(t *testing.T, text string, wants ...string) {
 	}
 }
 
-func TestOneMemberHoldsTheLevelUntilItRestartsWithoutTheHold(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 3, "--unsafe-no-fsync")
-	m1, m3 := c.Members[0], c.Members[2]
-	m3.Env = []string{holdAt(2)}
-	// The first leader must have heard from the holder, so the holder is part of the first quorum.
-	m1.Launch(t)
-	m3.Start(t)
-	c.Members[1].Start(t)
-	cl := connect(t, c.Endpoints()...)
-	for _, leader := range []*Member{m1, m3} {
-		c.MakeLeader(t, cl, leader)
-		r := runProgram(t, nil, "", muster, "ctl", "--endpoints", leader.Client, "quota", "set", "/a/", "--keys=1")
-		requireText(t, r.stderr, "--max-feature-level")
-		if leader == m3 {
-			requireText(t, r.stderr, "needs feature level 3, but --max-feature-level holds the cluster's feature level at 2")
-		}
-	}
-	requireText(t, runProgram(t, nil, "", muster, "ctl", "--endpoints", m1.Client, "doctor").stdout, "The feature level is held at 2 by --max-feature-level 2 on m3.")
-
-	restartWith(t, m3)
-	eventually(t, "the level rises", func() bool { return metric(t, m3, "muster_cluster_feature_level") == float64(machine.Latest) })
-	mustCtl(t, m3.Client, "quota", "set", "/a/", "--keys=1")
-
-	restartWith(t, m3, holdAt(2))
-	put(t, connect(t, m3.Client), "/a/late", "1")
-	eventually(t, "the member warns of the late hold", func() bool {
-		return strings.Contains(m3.Log(), "cannot hold a level that the cluster has already passed")
-	})
-	requireText(t, runProgram(t, nil, "", muster, "ctl", "--endpoints", m1.Client, "doctor").stdout, "--max-feature-level 2 on m3 holds nothing")
-}
-
-// A restore raises the level to 3, and the first leader must then advance the revision.
-func TestARestoredMemberAdvancesItsRevisionUnderAHold(t *testing.T) {
-	t.Parallel()
-	m := newMember(t, "m1", "--max-feature-level=2")
-	m.Start(t)
-	put(t, connect(t, m.Client), "a", "1")
-	file := filepath.Join(t.TempDir(), "snapshot.db")
-	mustCtl(t, m.Client, "snapshot", "save", file)
-	m.Stop(t)
-	m.Dir += "-restored"
-	mustCtl(t, m.Client, "snapshot", "restore", file, "--name=m1", "--data-dir", m.Dir, "--initial-advertise-peer-urls", m.URL(m.Peer))
-	m.Start(t)
-	if r := get(t, connect(t, m.Client), "a"); len(r.Kvs) != 1 || r.Header.Revision < machine.FallbackBump {
-		t.Errorf("got %v at revision %d", r.Kvs, r.Header.Revision)
+func awaitLatestLevel(t *testing.T, members ...*Member) {
+	t.Helper()
+	for _, m := range members {
+		eventually(t, m.Name+" is at the latest level", func() bool {
+			return metric(t, m, "muster_cluster_feature_level") == float64(machine.Latest)
+		})
 	}
 }
 
-func TestOnlyANewClusterRefusesAHoldBelowWhatItsSetUpNeeds(t *testing.T) {
+func TestANewClusterRefusesAHoldBelowTheFloorAndReportsOthers(t *testing.T) {
 	t.Parallel()
 	c := newManaged(t)
 	m := c.NewMember(t)
 	flags := append(listenFlags(m), "--init="+m.Client)
-	r := runProgram(t, append(c.Environ(), holdAt(2)), "", muster, c.serverArgs(m, flags...)...)
-	if _, err := os.Stat(m.Dir); r.code == 0 || err == nil {
-		t.Fatalf("the member exited with %d, and its directory: %v", r.code, err)
+	for hold := 1; hold <= lowHold; hold++ {
+		r := runProgram(t, append(c.Environ(), holdAt(hold)), "", muster, c.serverArgs(m, flags...)...)
+		requireRefusal(t, r, 78, fmt.Sprintf("--max-feature-level: %d is too low", hold), "MUSTER_MAX_FEATURE_LEVEL")
+		if _, err := os.Stat(m.Dir); err == nil {
+			t.Fatalf("the refused member created %s", m.Dir)
+		}
 	}
-	requireText(t, r.stderr, "--init needs feature level 3, but the limit is 2")
 
 	// The last start also shows that the saved settings do not keep a hold.
 	for _, step := range []struct {
 		hold int
 		want string
-	}{{3, "held at 3 by --max-feature-level 3 on m0"}, {2, "holds nothing"}, {200, "does not hold"}, {0, ""}} {
+	}{{5, "held at 5 by --max-feature-level 5 on m0"}, {200, "does not hold"}, {0, ""}} {
 		c.Env = nil
 		if step.hold != 0 {
 			c.Env = []string{holdAt(step.hold)}
@@ -106,5 +75,63 @@ func TestOnlyANewClusterRefusesAHoldBelowWhatItsSetUpNeeds(t *testing.T) {
 			t.Errorf("with the hold %d, doctor says:\n%s", step.hold, out)
 		}
 		m.Stop(t)
+	}
+}
+
+func TestAClusterThatIsHeldBelowTheFloorSurvivesItsFirstUpgradedMember(t *testing.T) {
+	t.Parallel()
+	old, c := prereq.LastReleaseBinary(t), newCluster(t, 3, "--unsafe-no-fsync")
+	for _, m := range c.Members {
+		m.Program, m.Env = old, []string{holdAt(lowHold)}
+	}
+	c.StartAll(t)
+	m1, m2, m3 := c.Members[0], c.Members[1], c.Members[2]
+	cl := connect(t, m2.Client, m3.Client)
+	c.MakeLeader(t, cl, m2)
+	put(t, cl, "k", "held")
+
+	m1.Stop(t)
+	m1.Program, m1.Env = muster, nil
+	m1.Launch(t)
+	m1.Await(t, waitTimeout, "this member serves no clients")
+	if r := runProgram(t, nil, "", muster, "ctl", "--endpoints", m1.Client, "--command-timeout=1s", "get", "k"); r.code == 0 {
+		t.Fatalf("the upgraded member serves at level %d: %s", lowHold, r.stdout)
+	}
+	list := must[*clientv3.MemberListResponse](t)(cl.MemberList(t.Context())).Members
+	i := slices.IndexFunc(list, func(m *pb.Member) bool { return m.Name == m1.Name })
+	// The call fails if it misses the moment in which m1 leads.
+	_, _ = connect(t, m2.Client).MoveLeader(within(t, time.Second), list[i].ID)
+	m1.Await(t, waitTimeout, "transferring leadership to a member that keeps the feature level too low")
+	eventually(t, "the held members serve", func() bool { return second(cl.Put(within(t, waitTimeout), "k", "served")) == nil })
+
+	for _, m := range []*Member{m2, m3} {
+		restartWith(t, m)
+	}
+	m1.AwaitReady(t)
+	awaitLatestLevel(t, c.Members...)
+	if kvs := get(t, connect(t, m1.Client), "k").Kvs; len(kvs) != 1 || string(kvs[0].Value) != "served" {
+		t.Errorf("the upgraded member has %v", kvs)
+	}
+}
+
+func TestANewClusterOfTwoReleasesServesWithoutItsThirdMember(t *testing.T) {
+	t.Parallel()
+	old := prereq.LastReleaseBinary(t)
+	for name, programs := range map[string][]string{"old leader": {old, muster}, "new leader": {muster, old}} {
+		t.Run(name, func(t *testing.T) {
+			members := newCluster(t, 3, "--unsafe-no-fsync").Members[:2]
+			members[1].Args = append(members[1].Args, "--election-timeout=3000") // so that the other one leads
+			for i, m := range members {
+				m.Program = programs[i]
+				m.Launch(t)
+			}
+			for _, m := range members {
+				m.AwaitReady(t)
+				put(t, connect(t, m.Client), "k", m.Name)
+				if level := metric(t, m, "muster_cluster_feature_level"); level < float64(machine.Floor) {
+					t.Errorf("%s serves at level %v", m.Name, level)
+				}
+			}
+		})
 	}
 }

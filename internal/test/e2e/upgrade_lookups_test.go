@@ -11,7 +11,6 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
@@ -78,7 +77,7 @@ func checkReleasedLookups(t *testing.T, old string) {
 	check("services that upgraded agents registered")
 	for _, m := range members {
 		restartWith(t, m)
-		eventually(t, "the level rises", func() bool { return metric(t, m, "muster_cluster_feature_level") == float64(machine.Latest) })
+		awaitLatestLevel(t, m)
 		writers[m].stop(t)
 		register(m, muster)
 	}

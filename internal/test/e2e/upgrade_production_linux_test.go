@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"regexp"
 	"strings"
@@ -12,17 +11,17 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
-
-var previousRelease = flag.String("previous", "", "`binary` of the last release, with which to build the production cluster that is upgraded and taken back")
 
 // TestAProductionUpgradeIsTakenBack follows the upgrade guide. It reads the level to hold from the
 // earlier release, so it needs no change when this build has a higher one. See make upgrades.
 func TestAProductionUpgradeIsTakenBack(t *testing.T) {
-	if *previousRelease == "" {
+	if *upgradeTime == 0 {
 		t.Skip("run by make upgrades")
 	}
-	cluster.WithProductionOf(t, *previousRelease, func(p *cluster.Production) {
+	old := prereq.LastReleaseBinary(t)
+	cluster.WithProductionOf(t, old, func(p *cluster.Production) {
 		level := productionLevel(p)
 		load := startLoadThrough(t, productionClient(t, p, p.Config().Endpoints...))
 		stopLookups := keepResolving(t, p)
@@ -55,7 +54,7 @@ func TestAProductionUpgradeIsTakenBack(t *testing.T) {
 		}
 
 		p.Host("m2").Kill() // one member goes back without a final checkpoint
-		install(*previousRelease, "m2", "b1", "h2", "h1", "m3", "m1")
+		install(old, "m2", "b1", "h2", "h1", "m3", "m1")
 		stopLookups()
 		load.haltWriters()
 		for _, m := range p.Members() {
@@ -73,7 +72,7 @@ func TestAProductionUpgradeIsTakenBack(t *testing.T) {
 			muster backup restore $archive --snapshot /mnt/last.db
 			muster ctl snapshot restore /mnt/held.db --data-dir /mnt/held
 			muster pki import held.age --data-dir /mnt/held --passphrase-file passphrase`, cluster.SafeDir, cluster.ArchiveDir))
-		drill.Program = *previousRelease
+		drill.Program = old
 		if r := runProgram(t, nil, "", drill.Program, "ctl", "snapshot", "restore", p.Host("b1").Path("../mnt/last.db"),
 			"--name=m1", "--data-dir", drill.Dir, "--initial-advertise-peer-urls", drill.URL(drill.Peer)); r.code != 0 {
 			t.Fatal(r.stderr)

@@ -1,13 +1,13 @@
 package e2e
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -16,31 +16,23 @@ import (
 	"github.com/miekg/dns"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/test/compat"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-var upgradeTime = flag.Duration("upgrades", 0, "how long to switch members between releases at random; nonzero also upgrades one and three members from every release, 0 only three from the last")
+var upgradeTime = flag.Duration("upgrades", 0,
+	"how long to switch members between releases at random; nonzero also takes upgrades back, and upgrades one member")
 
-// releasesEnv names the environment variable that holds the directory of the earlier releases'
-// binaries. The test sets it when it reruns itself in a network namespace.
-const releasesEnv = "MUSTER_E2E_RELEASES"
+// oldProgramEnv names the environment variable that holds the path of testdata/oldprogram's binary. The
+// test sets it when it reruns itself in a network namespace.
+const oldProgramEnv = "MUSTER_E2E_OLD_PROGRAM"
 
-// While the last release has the latest feature level, only an upgrade from an earlier one raises
-// the level and closes the way back.
-const (
-	lastReleaseLevel  = 5
-	lowerLevelRelease = "26490a0" // 0.5.0
-)
-
-// releaseSource extracts a commit into a temporary directory and returns that directory.
-func releaseSource(t *testing.T, commit string) string {
+// releaseSource extracts the last release into a temporary directory and returns that directory.
+func releaseSource(t *testing.T) string {
 	t.Helper()
-	prereq.Commit(t, commit)
-	root, source := filepath.Join("..", "..", ".."), t.TempDir()
+	root, source, commit := filepath.Join("..", "..", ".."), t.TempDir(), prereq.LastRelease(t)
 	out, err := exec.CommandContext(t.Context(), "bash", "-c", `set -o pipefail; git -C "$1" archive "$2" | tar -x -C "$3"`, "-", root, commit, source).CombinedOutput()
 	if err != nil {
 		t.Fatalf("extract the release %s: %v\n%s", commit, err, out)
@@ -48,46 +40,35 @@ func releaseSource(t *testing.T, commit string) string {
 	return source
 }
 
-// buildRelease builds muster and testdata/oldprogram into dir from the source at commit.
-func buildRelease(t *testing.T, commit, dir string) {
+// buildAgainstRelease builds a program in testdata with the last release's packages, and returns its
+// path.
+func buildAgainstRelease(t *testing.T, name string) string {
 	t.Helper()
-	source := releaseSource(t, commit)
-	if err := os.CopyFS(filepath.Join(source, "cmd", "oldprogram"), os.DirFS(filepath.Join("testdata", "oldprogram"))); err != nil {
+	source, binary := releaseSource(t), filepath.Join(t.TempDir(), name)
+	pkg := "./internal/test/e2e/testdata/" + name
+	dir := filepath.Join(source, pkg)
+	if err := errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(filepath.Join("testdata", name)))); err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", dir+string(filepath.Separator), "./cmd/muster", "./cmd/oldprogram")
+	cmd := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-buildvcs=false", "-o", binary, pkg)
 	cmd.Dir, cmd.Env = source, append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build the release %s: %v\n%s", commit, err, out)
+		t.Fatalf("build %s against the last release: %v\n%s", name, err, out)
 	}
+	return binary
 }
 
 // TestClustersAreUpgradedUnderLoad runs members on a non-loopback address, as in production. See
 // make upgrades.
 func TestClustersAreUpgradedUnderLoad(t *testing.T) {
-	dir := os.Getenv(releasesEnv)
-	if dir == "" {
-		last := string(read(t, filepath.Join("..", "..", "..", ".ci", "last-release"))[:7])
-		dir = t.TempDir()
-		releases := compat.Releases(t)
-		if *upgradeTime == 0 {
-			releases = []string{last}
-			if machine.Latest == lastReleaseLevel {
-				releases = append(releases, lowerLevelRelease)
-			}
-		}
-		for _, release := range releases {
-			to := filepath.Join(dir, release)
-			if err := os.Mkdir(to, 0o700); err != nil {
-				t.Fatal(err)
-			}
-			buildRelease(t, release, to)
-		}
-		t.Run("locks", func(t *testing.T) { checkLockPairs(t, last, filepath.Join(dir, last, "muster")) })
-		t.Run("roles", func(t *testing.T) { startRoleMatrix(t, filepath.Join(dir, last, "muster")).check(t) })
-		t.Run("drains", func(t *testing.T) { checkMixedDrains(t, filepath.Join(dir, last, "muster")) })
+	old, oldProgram := prereq.LastReleaseBinary(t), os.Getenv(oldProgramEnv)
+	if oldProgram == "" {
+		oldProgram = buildAgainstRelease(t, "oldprogram")
+		t.Run("locks", func(t *testing.T) { checkLockPairs(t, old) })
+		t.Run("roles", func(t *testing.T) { startRoleMatrix(t, old).check(t) })
+		t.Run("drains", func(t *testing.T) { checkMixedDrains(t, old) })
 		if exec.Command("unshare", "-rn", "ip", "link", "set", "lo", "up").Run() == nil {
-			runInNamespace(t, releasesEnv+"="+dir)
+			runInNamespace(t, oldProgramEnv+"="+oldProgram)
 			return
 		}
 		t.Log("cannot create a network namespace; members listen on loopback")
@@ -97,23 +78,22 @@ func TestClustersAreUpgradedUnderLoad(t *testing.T) {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}
-	for _, release := range must[[]os.DirEntry](t)(os.ReadDir(dir)) {
-		for _, n := range []int{1, 3} {
-			if n == 1 && *upgradeTime == 0 {
-				continue
+
+	for _, n := range []int{1, 3} {
+		if n == 1 && *upgradeTime == 0 {
+			continue
+		}
+		t.Run(fmt.Sprint("members=", n), func(t *testing.T) {
+			u := startUpgrade(t, old, oldProgram, n)
+			if *upgradeTime != 0 {
+				u.takeBack(t)
 			}
-			t.Run(fmt.Sprintf("%s/%d", release.Name(), n), func(t *testing.T) {
-				u := startUpgrade(t, filepath.Join(dir, release.Name()), n)
-				if *upgradeTime != 0 {
-					u.takeBack(t)
-				}
-				u.steps(t)
-				u.finish(t)
-			})
-		}
-		if old := filepath.Join(dir, release.Name(), "muster"); *upgradeTime != 0 && hasAgent(t, old) {
-			t.Run(release.Name()+"/lookups", func(t *testing.T) { checkReleasedLookups(t, old) })
-		}
+			u.steps(t)
+			u.finish(t)
+		})
+	}
+	if *upgradeTime != 0 {
+		t.Run("lookups", func(t *testing.T) { checkReleasedLookups(t, old) })
 	}
 }
 
@@ -148,14 +128,9 @@ type upgrade struct {
 	round      int             // number of checkAgents calls
 }
 
-func startUpgrade(t *testing.T, dir string, n int) *upgrade {
+func startUpgrade(t *testing.T, old, oldProgram string, n int) *upgrade {
 	t.Helper()
-	u := &upgrade{old: filepath.Join(dir, "muster"), level: 1}
-	var args []string
-	if strings.Contains(runProgram(t, nil, "", u.old, "server", "--help").stdout, "--allow-insecure") {
-		args = append(args, "--allow-insecure") // 0.1.0 lacks this flag and does not need it
-	}
-	u.Cluster = newCluster(t, n, args...)
+	u := &upgrade{Cluster: newCluster(t, n, "--allow-insecure"), old: old}
 	for _, m := range u.Members {
 		m.Program = u.old
 		m.Launch(t)
@@ -163,10 +138,7 @@ func startUpgrade(t *testing.T, dir string, n int) *upgrade {
 	for _, m := range u.Members {
 		m.AwaitReady(t)
 	}
-	// 0.1.0 reports no feature level
-	if strings.Contains(metrics(t, u.Members[0]), "\nmuster_server_feature_level ") {
-		u.level = metric(t, u.Members[0], "muster_server_feature_level")
-	}
+	u.level = metric(t, u.Members[0], "muster_server_feature_level")
 	u.cl = connect(t, u.Endpoints()...)
 	endpoints := strings.Join(u.Endpoints(), ",")
 	u.dns = freePort(t)
@@ -181,7 +153,7 @@ func startUpgrade(t *testing.T, dir string, n int) *upgrade {
 		return locks == 1 && len(u.resolve()) == 1
 	})
 	u.registered = u.webRevision(t)
-	u.clients["program"] = start(t, program.NewOutput(), "", nil, filepath.Join(dir, "oldprogram"), endpoints)
+	u.clients["program"] = start(t, program.NewOutput(), "", nil, oldProgram, endpoints)
 	u.startAgents(t)
 	u.leases = u.agentLeases(t)
 	u.load = startLoad(t, u.Cluster)
@@ -372,11 +344,8 @@ func (u *upgrade) stopClients(t *testing.T) {
 // the fully upgraded cluster nor open an upgraded member's data.
 func (u *upgrade) requireNoDowngrade(t *testing.T, last *Member) {
 	t.Helper()
-	joiner := newMember(t, "m4", last.Args[0]+",m4=http://", "--initial-cluster-state=existing")
+	joiner := newMember(t, "m4", last.Args[0]+",m4=http://", "--initial-cluster-state=existing", "--allow-insecure")
 	joiner.Args[0] += joiner.Peer
-	if slices.Contains(last.Args, "--allow-insecure") {
-		joiner.Args = append(joiner.Args, "--allow-insecure")
-	}
 	joiner.Program = u.old
 	eventually(t, "a learner is added", func() bool {
 		_, err := u.cl.MemberAddAsLearner(within(t, waitTimeout), []string{"http://" + joiner.Peer})
@@ -390,10 +359,7 @@ func (u *upgrade) requireNoDowngrade(t *testing.T, last *Member) {
 	requireRefusal(t, result{last.Cmd.ProcessState.ExitCode(), "", last.Log()}, 1, "newer release")
 	last.Program = muster
 	last.Start(t)
-	refusal := "this release is too old to join the cluster"
-	if u.level == 1 { // 0.1.0 does not check feature levels
-		refusal = "it answers in format 3, this release reads 2"
-	}
+	const refusal = "this release is too old to join the cluster"
 	if state := joiner.Wait(t, waitTimeout); state.Success() || !strings.Contains(joiner.Log(), refusal) {
 		t.Errorf("a joiner that is too old exited with %v; output:\n%s", state, tail(joiner.Log()))
 	}

@@ -63,7 +63,6 @@ func (m muster) enroll(h *host) {
 	h.Start()
 }
 
-// defineServices names the port, because the balancer of release 0.4.0 finds no unnamed one.
 func (m muster) defineServices(h *host, checkPath string) {
 	list := fmt.Sprintf("{name: web, ports: {http: 8080}, checks: [{http: %s, interval: %v}]}", checkPath, checkInterval)
 	for i := 1; i < *services; i++ {

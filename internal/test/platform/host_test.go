@@ -27,7 +27,7 @@ type host struct {
 	leaseTTL  time.Duration
 	// usesPassword means that the agent logs in with its password instead of its certificate.
 	usesPassword bool
-	// follow is the agent's --follow setting, once it runs the current release.
+	// follow is the agent's --follow setting.
 	follow catalog.Scope
 
 	dns, http, consul, etcd string
@@ -84,9 +84,6 @@ func (s scenario) scopeOf(n int) catalog.Scope {
 // failing instance, so it must let its lease end.
 func (h *host) lost() bool { return h.dead || h.lockedOut }
 
-// previous reports whether the host runs the previous release.
-func (h *host) previous() bool { return h.binary == *previousFlag }
-
 // configure writes the configuration files of h's agent. The node name and the user in those files
 // are taken from the argument, which may be a different host.
 func (h *host) configure(as *host) {
@@ -99,9 +96,7 @@ func (h *host) configure(as *host) {
 	if h.endpoints != nil {
 		config["endpoints"] = h.endpoints
 	}
-	if !h.previous() {
-		config["follow"] = h.follow
-	}
+	config["follow"] = h.follow
 	certificate := as.name
 	if as.usesPassword {
 		certificate = "nobody"
@@ -116,7 +111,7 @@ func (h *host) configure(as *host) {
 	var templates []map[string]any
 	for _, q := range queries {
 		t := map[string]any{"contents": q.template(), "dest": h.rendered(q), "on_empty": "render"}
-		if q.failover && !h.previous() {
+		if q.failover {
 			t["failover"] = true
 		}
 		templates = append(templates, t)
@@ -200,9 +195,8 @@ func (h *host) status() (s agentStatus, err error) {
 	return s, json.Unmarshal(r.body, &s)
 }
 
-// instanceState matches the status lines about failing, starting and drained instances, also in the
-// previous release's words.
-var instanceState = regexp.MustCompile(`/http (is failing|fails)|its first passing check|: drain until `)
+// instanceState matches the status lines about failing, starting and drained instances.
+var instanceState = regexp.MustCompile(`/http is failing|its first passing check|: drain until `)
 
 // problems returns the problems in the status. It omits those about the state of an instance, which
 // are not faults of the platform.
@@ -245,7 +239,7 @@ var problemMetric = regexp.MustCompile(`(?m)^muster_agent_problems\{.*\} [1-9]`)
 // agent's metrics count a problem.
 func (h *host) expectProblem(text string) {
 	h.w.expect("the status of "+h.name+" shows the problem", func() error {
-		if err := h.reports(text); err != nil || h.previous() {
+		if err := h.reports(text); err != nil {
 			return err
 		}
 		r, err := call(h.w.ctx, h.w.plain, http.MethodGet, "http://"+h.http+"/metrics", "")

@@ -95,9 +95,6 @@ func (w *world) ask(probes []*probe) (wrong []*probe, err error) {
 	var errs []error
 	for i, p := range probes {
 		q := p.query
-		if p.ignoresFailover != nil && p.ignoresFailover() {
-			q.failover = false
-		}
 		want := w.answers(q)
 		excused := slices.ContainsFunc(w.excuses, func(e excuse) bool { return e(p) })
 		if p.cannotMark && excused {

@@ -59,7 +59,7 @@ type hostEntry struct {
 }
 
 // askDiagnosis compares the problems, metrics and hosts of every running member with the expected
-// state. Members of the previous release have none of these.
+// state.
 func (w *world) askDiagnosis() error {
 	problems, hosts := w.expectedProblems(), w.expectedHosts()
 	return w.onEachMember(func(m *member) error { return errors.Join(w.compareProblems(m, problems), w.compareHosts(m, hosts)) })
@@ -69,7 +69,7 @@ func (w *world) onEachMember(ask func(*member) error) error {
 	errs := make([]error, len(w.local.members))
 	var asking sync.WaitGroup
 	for i, m := range w.local.members {
-		if m.up.Load() && m.binary == muster {
+		if m.up.Load() {
 			asking.Go(func() {
 				if err := ask(m); err != nil {
 					errs[i] = fmt.Errorf("\n  on %s: %w", m.name, err)

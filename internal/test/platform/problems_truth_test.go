@@ -65,9 +65,6 @@ func (w *world) expectedProblems() problemSet {
 		if !m.up.Load() {
 			want[warning("cluster", "down", m.name)] = required
 		}
-		if m.binary != muster {
-			want[warning("cluster", "versions")] = required
-		}
 	}
 	if w.storeFull {
 		want[critical("quota")] = required
@@ -178,7 +175,7 @@ func (w *world) linkProblems(services problemSet) problemSet {
 func (w *world) expectedHosts() map[string]hostEntry {
 	want := map[string]hostEntry{}
 	for _, h := range w.allHosts() {
-		e := hostEntry{State: "up", Address: h.addr, Recorded: !h.previous(), mayLackRecord: h.recordRefused}
+		e := hostEntry{State: "up", Address: h.addr, Recorded: true, mayLackRecord: h.recordRefused}
 		if h.left {
 			e.State = "left"
 		} else if h.lost() {

@@ -50,9 +50,6 @@ type probe struct {
 	// cannotMark means that the reader's API cannot mark a result as stale. During a fault, the
 	// reader must return an answer that was correct at some time since the fault began.
 	cannotMark bool
-	// ignoresFailover, if set, reports whether the reader is unable to fail over to another data
-	// centre. That is true of some readers in the previous release.
-	ignoresFailover func() bool
 }
 
 func (p *probe) up() bool { return p.at == nil || p.at.up.Load() }
@@ -78,7 +75,7 @@ func (w *world) addProbes() {
 	client, balancer := w.openBalancer()
 	for _, q := range queries {
 		for _, h := range w.hosts {
-			add(templateReader, h.process, q, func() answer { return h.readTemplate(q) }).ignoresFailover = h.previous
+			add(templateReader, h.process, q, func() answer { return h.readTemplate(q) })
 			if q.key != "" {
 				add("Consul's API", h.process, q, func() answer { return h.readConsulKey(q) })
 				// The timeout is long because the agent hashes the password at the first login,
@@ -87,7 +84,7 @@ func (w *world) addProbes() {
 				add("the etcd endpoint", h.process, q, func() answer { return w.readSerializable(etcd, q) }).cannotMark = true
 				continue
 			}
-			add("Consul's API", h.process, q, func() answer { return h.readConsul(q) }).ignoresFailover = h.previous
+			add("Consul's API", h.process, q, func() answer { return h.readConsul(q) })
 			addLookups(h.process, q, h.dns, w.plain, asReader(h.http))
 		}
 		if q.key != "" {

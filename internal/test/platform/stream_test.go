@@ -53,16 +53,10 @@ func openStream(ctx context.Context, client *http.Client, url, lastID string) (*
 	if lastID != "" {
 		req.Header.Set("Last-Event-ID", lastID)
 	}
-	withHistory := req.Clone(ctx)
 	query := req.URL.Query()
 	query.Set("history_ids", "true")
-	withHistory.URL.RawQuery = query.Encode()
-	resp, err := client.Do(withHistory)
-	// The last release rejects the history_ids parameter, so retry without it.
-	if err == nil && resp.StatusCode == http.StatusBadRequest {
-		_ = resp.Body.Close()
-		resp, err = client.Do(req)
-	}
+	req.URL.RawQuery = query.Encode()
+	resp, err := client.Do(req)
 	if err == nil && resp.StatusCode != http.StatusOK {
 		_ = resp.Body.Close()
 		return nil, fmt.Errorf("status %d", resp.StatusCode)

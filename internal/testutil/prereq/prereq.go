@@ -168,12 +168,34 @@ func Namespaces(tb testing.TB) {
 	Programs(tb, "hostname", "ip")
 }
 
-// Commit requires a commit of the repository's history, which a shallow clone lacks.
-func Commit(tb testing.TB, hash string) {
+// LastRelease returns the commit of the last release, and requires it in the repository's history.
+func LastRelease(tb testing.TB) string {
+	tb.Helper()
+	text, err := os.ReadFile(filepath.Join(repository(tb), ".ci", "last-release"))
+	if err != nil {
+		tb.Fatal(err)
+	}
+	commit := strings.TrimSpace(string(text))
+	requireCommit(tb, commit)
+	return commit
+}
+
+func requireCommit(tb testing.TB, hash string) {
 	tb.Helper()
 	if exec.Command("git", "cat-file", "-e", hash+"^{commit}").Run() != nil {
 		Missing(tb, "no Git history", "run `git fetch --unshallow`")
 	}
+}
+
+// LastReleaseBinary returns the path of the last release's binary. It is built once, into bin/, where
+// all tests and make targets share it.
+func LastReleaseBinary(tb testing.TB) string {
+	tb.Helper()
+	root, target := repository(tb), "bin/muster-"+LastRelease(tb)[:7]
+	if out, err := exec.Command("make", "-C", root, "BIN=bin", target).CombinedOutput(); err != nil {
+		tb.Fatalf("make %s: %v\n%s", target, err, out)
+	}
+	return filepath.Join(root, target)
 }
 
 // repository returns the root of the repository that contains the working directory.

@@ -30,7 +30,7 @@ func TestAMissingPrerequisiteSkipsUnlessAllAreRequired(t *testing.T) {
 		{func(tb testing.TB) { Programs(tb, "dig") }, "no dig", "run `make deps`"},
 		{func(tb testing.TB) { Installed(tb, "absent/bin/absent") }, "no absent", installEcosystem},
 		{func(tb testing.TB) { File(tb, "absent/*") }, "no third-party libraries", installEcosystem},
-		{func(tb testing.TB) { Commit(tb, "0000000") }, "no Git history", "run `git fetch --unshallow`"},
+		{func(tb testing.TB) { requireCommit(tb, "0000000") }, "no Git history", "run `git fetch --unshallow`"},
 		{
 			func(tb testing.TB) { Loopback(tb, "127.0.0.1"); Loopback(tb, "127.0.0.256") },
 			"no second loopback address", "use Linux, whose loopback interface has all of 127.0.0.0/8",

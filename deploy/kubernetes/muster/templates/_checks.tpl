@@ -34,8 +34,8 @@
 {{- if get $env "MUSTER_INIT" }}
 {{- fail "MUSTER_INIT would make each pod a cluster of its own: install a new release with secure=true instead" }}
 {{- end }}
-{{- if and .Values.secure (has (get $env "MUSTER_MAX_FEATURE_LEVEL" | toString) (list "1" "2" "3")) }}
-{{- fail "secure needs feature level 4: set MUSTER_MAX_FEATURE_LEVEL to 4 or more, or to 0" }}
+{{- if has (get $env "MUSTER_MAX_FEATURE_LEVEL" | toString) (list "1" "2" "3" "4") }}
+{{- fail "members serve only from feature level 5: set MUSTER_MAX_FEATURE_LEVEL to 0 while they run release 0.9.0, and then upgrade" }}
 {{- end }}
 {{- $recovery := .Values.recovery | default dict }}
 {{- if or $recovery.cluster $recovery.member $recovery.from }}

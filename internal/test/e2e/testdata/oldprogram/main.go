@@ -1,4 +1,4 @@
-// Command oldprogram is a program as users of release 879c6ff wrote it. The upgrade tests build it from each release's source.
+// Command oldprogram is a user's program. The upgrade tests build it with the last release's packages.
 //
 // It holds a lock, and under it writes one turn after another, each once a watch has shown the one before. It ends with the reason
 // when the lock is lost, a turn is missing or the service web has no instance.

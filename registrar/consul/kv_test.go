@@ -13,7 +13,7 @@ import (
 
 func TestKeysWithARoleThatCannotUseFlags(t *testing.T) {
 	inBubble(t, func(r *rig) {
-		r.member.ReplaceAtLevel(r.T, 3) // later, a grant on a key includes its flags
+		r.member.ReplaceAtLevel(r.T, 3) // as in etcd, a grant on a key does not include its flags
 		r.pass(time.Second)
 		r.do("PUT kv/app/a?flags=7 1").is(200)
 		root := r.member.EnableAuth(r.T, "app")

@@ -123,7 +123,7 @@ func TestContendedTransactionsAllSucceed(t *testing.T) {
 
 func TestTransactionsAndLocksNeedOnlyPermissionsForTheirKeys(t *testing.T) {
 	inBubble(t, func(r *rig) {
-		r.member.ReplaceAtLevel(r.T, 3) // later, a grant on a key includes its flags
+		r.member.ReplaceAtLevel(r.T, 3) // as in etcd, a grant on a key does not include its flags
 		r.pass(time.Second)
 		own, foreign := keyspace.NewSessionID("app"), keyspace.NewSessionID("other")
 		r.putSession(own, true)

@@ -260,7 +260,7 @@ func (r *rig) actAs(writable ...string) {
 
 func TestAUserWithoutAccessToFlagsIsWarnedOrRefused(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
-		r.member.ReplaceAtLevel(t, 3) // later, a grant on a key includes its flags
+		r.member.ReplaceAtLevel(t, 3) // as in etcd, a grant on a key does not include its flags
 		r.actAs("a/")
 		p := r.load(r.parse(`[{"key": "a/1", "value": "MQ=="}]`), false)
 		if !slices.ContainsFunc(p.Warnings, func(w Warning) bool { return w.Kind == FlagsHidden }) {

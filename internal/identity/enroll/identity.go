@@ -81,7 +81,7 @@ type Identity struct {
 	Token    string `json:"token,omitempty"` // ID of the token that it enrolled with
 	Enrolled int64  `json:"enrolled"`
 	Revoked  int64  `json:"revoked,omitempty"` // zero unless it was revoked
-	// Demoted is when the root role was last withdrawn from it, from feature level 5.
+	// Demoted is when the root role was last withdrawn from it.
 	Demoted int64 `json:"demoted,omitempty"`
 	// Freed is when an ephemeral host left or was given up as lost. Until it returns, any token may
 	// take its name.
@@ -144,9 +144,9 @@ type Grant struct {
 	Revoked int64  `json:"revoked,omitempty"`
 	// Serial numbers the cluster's tokens in the order of their creation, which clocks cannot tell.
 	Serial uint64 `json:"serial,omitempty"`
-	// Addresses are those in the token. They are recorded from feature level 4.
+	// Addresses are those in the token. Tokens stored before feature level 4 have none.
 	Addresses []string `json:"addresses,omitempty"`
-	// From feature level 5, a restore suspends a shared token until it is reinstated. Extended is when
+	// A restore suspends a shared token until it is reinstated. Extended is when
 	// that last gave the token a new lifetime.
 	Suspended bool  `json:"suspended,omitempty"`
 	Extended  int64 `json:"extended,omitempty"`

@@ -12,7 +12,7 @@
 // expects a different ID, the member executes nothing and fails the call with FailedPrecondition;
 // its own ID is then in the trailer. Calls without the key are unaffected.
 //
-// etcd, earlier releases and clusters below feature level 3 return no ID.
+// etcd returns no ID.
 package historyid
 
 import (

@@ -143,7 +143,7 @@ type BackupResponse struct {
 	Revision int64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	// The latest wall clock of any leader up to that entry, in Unix nanoseconds.
 	MaxTime int64 `protobuf:"varint,4,opt,name=max_time,json=maxTime,proto3" json:"max_time,omitempty"`
-	// The two halves of the cluster's history ID. They are 0 below feature level 3.
+	// The two halves of the cluster's history ID. They are 0 until the member has applied it.
 	Lineage   uint64 `protobuf:"varint,5,opt,name=lineage,proto3" json:"lineage,omitempty"`
 	History   uint64 `protobuf:"varint,6,opt,name=history,proto3" json:"history,omitempty"`
 	HasLeader bool   `protobuf:"varint,7,opt,name=has_leader,json=hasLeader,proto3" json:"has_leader,omitempty"`

@@ -30,7 +30,6 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Quota limits the size and number of the live keys under a prefix. Members and agents serve it.
-// Changes need feature level 3.
 type QuotaClient interface {
 	// QuotaSet creates or changes the quota of a prefix, and returns that quota. It reads only the
 	// prefix and the limits. It needs the root role, and fails with INVALID_ARGUMENT if the prefix is
@@ -87,7 +86,6 @@ func (c *quotaClient) QuotaList(ctx context.Context, in *emptypb.Empty, opts ...
 // for forward compatibility.
 //
 // Quota limits the size and number of the live keys under a prefix. Members and agents serve it.
-// Changes need feature level 3.
 type QuotaServer interface {
 	// QuotaSet creates or changes the quota of a prefix, and returns that quota. It reads only the
 	// prefix and the limits. It needs the root role, and fails with INVALID_ARGUMENT if the prefix is

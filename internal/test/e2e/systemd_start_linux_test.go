@@ -51,6 +51,7 @@ func TestOnlyAPermanentFaultAfterTheBootFailsTheUnit(t *testing.T) {
 		{"muster-agent", "MUSTER_METRICS_LISTEN=" + busy.Addr().String(), "running", "in use", 78},
 		{"muster-agent", "MUSTER_METRICS_LISTEN=192.0.2.1:1", "running", "cannot assign", 1},
 		{"muster", "MUSTER_LOG_LEVEL=loud", "running", "loud", 78},
+		{"muster", holdAt(lowHold), "running", "too low", 78},
 		{"muster", "MUSTER_LISTEN_CLIENT_URLS=http://" + busy.Addr().String(), "running", "in use", 78},
 		{"muster-backup", "MUSTER_BACKUP_RETAIN=long", "running", "long", 78},
 	} {

@@ -53,7 +53,7 @@ func TestANewClusterRefusesAHoldBelowTheFloorAndReportsOthers(t *testing.T) {
 	flags := append(listenFlags(m), "--init="+m.Client)
 	for hold := 1; hold <= lowHold; hold++ {
 		r := runProgram(t, append(c.Environ(), holdAt(hold)), "", muster, c.serverArgs(m, flags...)...)
-		requireRefusal(t, r, 78, fmt.Sprintf("--max-feature-level: %d is too low", hold), "MUSTER_MAX_FEATURE_LEVEL")
+		requireRefusal(t, r, 2, fmt.Sprintf("--max-feature-level: %d is too low", hold), "MUSTER_MAX_FEATURE_LEVEL")
 		if _, err := os.Stat(m.Dir); err == nil {
 			t.Fatalf("the refused member created %s", m.Dir)
 		}

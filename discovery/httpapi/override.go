@@ -87,7 +87,7 @@ func explainOperatorDenial(err error) error {
 		return err
 	}
 	return httpx.Errorf(http.StatusForbidden,
-		"permission denied: grant it with muster ctl role add ROLE --for operator")
+		"permission denied: grant it with muster ctl role set ROLE --keep --for operator")
 }
 
 // author returns the name in the argument by, or the client's IP address if that name is empty.

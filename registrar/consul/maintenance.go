@@ -44,7 +44,7 @@ func (a *API) setServiceMaintenance(r *request, id string, enable bool, reason s
 	}
 	if errors.Is(err, sdk.ErrPermissionDenied) {
 		return statusError(http.StatusForbidden, "Permission denied: the caller must be allowed to register the "+
-			"service: run 'muster ctl role add ROLE --for app --services NAME'")
+			"service: run 'muster ctl role set ROLE --keep --for app --services NAME'")
 	}
 	if err != nil {
 		return err

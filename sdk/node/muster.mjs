@@ -459,7 +459,7 @@ export class Client {
     try {
       const read = () => this.#read(reader.key, false, TIMEOUT, reader.signal)
       const { value, modified, revision } = await this.#retry(read, 0, reader.signal)
-      const advice = 'for access, use `muster ctl role add ROLE --config PREFIX`'
+      const advice = 'for access, use `muster ctl role set ROLE --keep --config PREFIX`'
       reader.warnOnce(`takes no part in rollouts (${advice}): ${cause}`)
       await reader.select(new Value(), new Value(value, modified))
       await this.#awaitChange(reader.records.slice(0, 1), revision, TIMEOUT, reader.signal)

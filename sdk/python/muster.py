@@ -856,7 +856,7 @@ class _ConfigReader:
         except Error as error:
             self.warn_once(f"keeps its last value: {error}")
             return time.sleep(_pause())
-        advice = "for access, use `muster ctl role add ROLE --config PREFIX`"
+        advice = "for access, use `muster ctl role set ROLE --keep --config PREFIX`"
         self.warn_once(f"takes no part in rollouts ({advice}): {cause}")
         self.select(_Value(), _Value(setting.value or b"", modified))
         self.client._await_change(self.records[:1], revision, TIMEOUT)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/internal/identity/enroll"
@@ -71,6 +72,20 @@ func (p permissions) list() (list []*authpb.Permission) {
 }
 
 func (p permissions) describe() []string { return DescribeRole(enroll.NewRole("", p.list())) }
+
+// UniteRights returns the permissions that two lists grant together.
+func UniteRights(a, b []*authpb.Permission) []*authpb.Permission { return newPermissions(a, b).list() }
+
+// CoversRights reports whether a has each permission of b, on the same range.
+func CoversRights(a, b []*authpb.Permission) bool { return newPermissions(a).covers(newPermissions(b)) }
+
+// CompareRoles returns how a stored role, which is nil if it does not exist, differs from want.
+func CompareRoles(stored *pb.AuthRoleGetResponse, want []*authpb.Permission) Difference {
+	before, after := newPermissions(stored.GetPerm()), newPermissions(want)
+	d := Compare(stored != nil, before.describe(), after.describe())
+	d.Changed = d.Changed || !maps.Equal(before, after) // two ranges may have one description
+	return d
+}
 
 // DescribeRole returns a line such as "read PREFIX" for each permission.
 func DescribeRole(r *enroll.Role) (rights []string) {

@@ -131,7 +131,7 @@ func (f *follower) run(ctx context.Context) error {
 		default:
 			if !warned {
 				f.Logger.Warn("cannot take part in rollouts; following the key alone "+
-					"(for access, use `muster ctl role add ROLE --config PREFIX`)", "error", err)
+					"(for access, use `muster ctl role set ROLE --keep --config PREFIX`)", "error", err)
 			}
 			if errors.Is(err, sdk.ErrPermissionDenied) {
 				f.leave(ctx) // a report that cannot be updated would block every rollout

@@ -37,7 +37,7 @@ func TestRightsAreDeclaredGrantedAndWithdrawn(t *testing.T) {
 		s.ctl("put secrets/db hunter2", "OK")
 		s.ctl("role set support --for viewer", "Role support created")
 		s.enroll("carol", "support")
-		s.ctl("role add support --for viewer --prefix docs/", "read all keys (as before)")
+		s.ctl("role add support --for viewer --prefix docs/", "read all keys", "client:carol", narrow, "exit 1")
 		s.ctl(narrow+" --dry-run", "would be updated", "- read all keys")
 		s.ctl(readSecret, "hunter2")
 		s.ctl(narrow, "Role support updated")

@@ -39,7 +39,7 @@ the key with a plain get or watch are not listed.`,
 
 		s, err := v.readSetting(ctx, args[0])
 		if errors.Is(err, sdk.ErrPermissionDenied) {
-			err = withHint(exitError, err, "use a role from 'role add ROLE --config PREFIX' or '--publish PREFIX'")
+			err = withHint(exitError, err, "grant it with 'role set ROLE --keep --config PREFIX'")
 		}
 		return configStatus{s.Key, inspect.DescribeSetting(s, time.Now())}, err
 	})

@@ -106,9 +106,9 @@ func outcomeOf(err error, offered bool) string {
 func (r *rolloutRun) addHint(err error) error {
 	switch {
 	case errors.Is(err, errServiceUnreadable):
-		return withHint(exitError, err, "let the role look up services with 'role add ROLE --for metrics'")
+		return withHint(exitError, err, "let the role look up services with 'role set ROLE --keep --for metrics'")
 	case errors.Is(err, sdk.ErrPermissionDenied):
-		return withHint(exitError, err, "use a role from 'role add ROLE --publish PREFIX'")
+		return withHint(exitError, err, "grant it with 'role set ROLE --keep --publish PREFIX'")
 	case errors.Is(err, rollout.ErrNoKey):
 		return withHint(exitError, err, "check the key's spelling; a setting gets its first value with 'put'")
 	case errors.Is(err, rollout.ErrNoReaders):

@@ -192,13 +192,13 @@ func TestOnlyAPublishersRoleChangesASetting(t *testing.T) {
 func TestGrantsForSettingsAreAddedAndReplacedLikeOthers(t *testing.T) {
 	r := newSettingRig(t)
 	r.run("", "role add app --for app", 0, "!_muster")
-	r.run("", "role add app --config app/", 0, "write app/", "may also write keys under app/")
+	r.run("", "role add app --for app --config app/", 0, "write app/", "may also write keys under app/")
 	r.run("", "role set app --for app --config conf/", 0, "+ read conf/", "!Warning")
 	r.run("", "role set app --for app --config conf/", 0, "unchanged")
 	r.run("", "role set app --for app", 0, "- write _muster/config/readers/conf/")
 
 	r.run("", "role add both --config app/", 0)
-	r.run("", "role add both --publish app/", 0, "!read ")
+	r.run("", "role set both --keep --publish app/", 0, "!+ read ")
 	r.run("", "role set both --config app/ --publish app/", 0, "unchanged")
 	for _, flag := range []string{"--publish=/", "--config=_", "--config=a#", "--config="} {
 		r.run("", "role add wide "+flag, exitArgs)

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/cmd/internal/settings"
 	"github.com/musterhq/muster/internal/identity/enroll"
@@ -20,14 +22,17 @@ adds (+) and withdraws (-). With -w json, the field "changed" says whether there
 func roleSetCommand(g *globals) *cobra.Command {
 	var purpose rolePurpose
 	var read, write []string
+	var keep bool
 	var r enroll.SetRequest[enroll.Role]
 	cmd := &cobra.Command{
 		Use:   "set <role name>",
 		Short: "Create a role, or replace all of its permissions",
 		Long: `Create a role, or replace all of its permissions in one step. Its holders keep it. --for, --prefix,
---services, --config and --publish are as for 'role add', and --read and --write add other prefixes.` + setHelp,
+--services, --config and --publish are as for 'role add', and --read and --write add other prefixes.
+With --keep, the role also keeps the permissions that it has.` + setHelp,
 		Example: `  muster ctl role set support --for viewer --prefix docs/
-  muster ctl role set shop --for app --services web --read config/ --dry-run`,
+  muster ctl role set shop --for app --services web --read config/ --dry-run
+  muster ctl role set shop --keep --config settings/`,
 	}
 	cmd.RunE = g.runForResult(setResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 		if len(args) != 1 {
@@ -41,17 +46,37 @@ func roleSetCommand(g *globals) *cobra.Command {
 			return nil, err
 		}
 		role.read, role.write = slices.Concat(role.read, read), slices.Concat(role.write, write)
-		if r.Want = *enroll.NewRole(args[0], role.permissions()); len(r.Want.Permissions) == 0 {
+		want := role.permissions()
+		if len(want) == 0 {
 			return nil, badArgs("role set needs --for, --read or --write, or else --config or --publish")
 		}
-		purpose.warnOfWritableSettings(v, role.permissions())
+		if keep {
+			if want, err = v.withStoredRights(ctx, args[0], want); err != nil {
+				return nil, err
+			}
+		}
+		r.Want = *enroll.NewRole(args[0], want)
+		purpose.warnOfWritableSettings(v, want)
 		return set(ctx, v, enrolladmin.RoleSet, r, "Role", args[0], settings.DescribeRole)
 	})
 	purpose.register(cmd)
 	cmd.Flags().StringArrayVar(&read, "read", nil, "key `prefix` that the role may read; may be repeated")
 	cmd.Flags().StringArrayVar(&write, "write", nil, "key `prefix` that the role may read and write; may be repeated")
+	cmd.Flags().BoolVar(&keep, "keep", false, "add to the role's permissions instead of replacing them")
 	addSetFlags(cmd, &r)
 	return cmd
+}
+
+// withStoredRights returns rights together with those that the role has, if it exists.
+func (v *invocation) withStoredRights(
+	ctx context.Context, role string, rights []*authpb.Permission,
+) ([]*authpb.Permission, error) {
+	ctx, client, err := v.openLimited(ctx)
+	if err != nil {
+		return nil, err
+	}
+	stored, err := storedRole(ctx, pb.NewAuthClient(client.Conn()), role)
+	return settings.UniteRights(stored.GetPerm(), rights), err
 }
 
 func hostGroupSetCommand(g *globals) *cobra.Command {

@@ -1,8 +1,10 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -10,11 +12,12 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/cmd/internal/settings"
-	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/base/termescape"
+	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 )
 
 func roleAddCommand(g *globals) *cobra.Command {
-	var purpose rolePurpose
+	var add roleAddition
 	cmd := &cobra.Command{
 		Use:   "add <role name>",
 		Short: "Add a role",
@@ -34,117 +37,150 @@ These grants for 'config publish' work with or without --for:
   --config PREFIX   read the settings under PREFIX, and try offered values
   --publish PREFIX  write and publish those settings, as a CI job does
 
-The result is an ordinary role. With these flags, repeating the command adds to it.
-To take rights away, use 'role set'.`,
+The result is an ordinary role with exactly these rights. With these flags, the command is safe to
+repeat, and prints "created", "changed" or "unchanged". It adds rights to an existing role only while
+nobody holds it, and withdraws none. For any other change, use 'role set'.`,
 		Example: `  muster ctl role add app
   muster ctl role add shop --for app --prefix shop/ --services web,pay
   muster ctl role add support --for viewer
   muster ctl role add on-call --for operator
   muster ctl role add ci --publish settings/`,
-		RunE: g.runWithArgs(1, "role add command requires role name as its argument", func(ctx context.Context, v *invocation, args []string) error {
-			created := confirmation[*pb.AuthRoleAddResponse](fmt.Sprintf("Role %s created", args[0]))
-			role, err := purpose.role(v, args[0])
-			if err != nil {
-				return err
-			}
-			if len(role.permissions()) == 0 {
-				return callAuthAndPrint(ctx, v, pb.AuthClient.RoleAdd, &pb.AuthRoleAddRequest{Name: args[0]}, created)
-			}
-			if err := checkFormat(v.g.format, created(nil)); err != nil {
-				return err
-			}
-			ctx, client, err := v.openLimited(ctx)
-			if err != nil {
-				return err
-			}
-			auth := pb.NewAuthClient(client.Conn())
-			if role, err = purpose.keepWrites(ctx, auth, role); err != nil {
-				return err
-			}
-			added, err := role.createRole(ctx, auth)
-			if err != nil {
-				return err
-			}
-			whole, err := auth.RoleGet(ctx, &pb.AuthRoleGetRequest{Role: role.name})
-			if err != nil {
-				return err
-			}
-			v.noteRights(role.name, added, settings.DescribeRole(enroll.NewRole(role.name, whole.GetPerm())))
-			purpose.warnOfWritableSettings(v, whole.GetPerm())
-			return v.print(created(&pb.AuthRoleAddResponse{}))
-		}),
 	}
-	purpose.register(cmd)
+	const usage = "role add command requires role name as its argument"
+	cmd.PreRun = func(cmd *cobra.Command, _ []string) {
+		add.flags = slices.Concat(typedFlags(cmd.LocalFlags()), typedFlags(cmd.InheritedFlags()))
+	}
+	cmd.RunE = g.runWithArgs(1, usage, func(ctx context.Context, v *invocation, args []string) error {
+		role, err := add.role(v, args[0])
+		if err != nil {
+			return err
+		}
+		if len(role.permissions()) > 0 {
+			return add.run(ctx, v, role)
+		}
+		return callAuthAndPrint(ctx, v, pb.AuthClient.RoleAdd, &pb.AuthRoleAddRequest{Name: args[0]},
+			confirmation[*pb.AuthRoleAddResponse](fmt.Sprintf("Role %s created", args[0])))
+	})
+	add.register(cmd)
 	return cmd
 }
 
-func (v *invocation) noteRights(role string, added, all []string) {
-	kept := settings.MissingFrom(all, added)
-	v.notef("Role %s may:\n", role)
-	for _, right := range added {
-		v.notef("  %s\n", right)
-	}
-	for _, right := range kept {
-		v.notef("  %s (as before)\n", right)
-	}
-	if len(kept) > 0 {
-		v.notef("Warning: the role has kept its earlier rights. To replace them, use 'muster ctl role set'.\n")
-	}
+// A roleAddition is a run of "role add" with rights. It uses etcd's API, so that it can also create
+// a role in etcd.
+type roleAddition struct {
+	rolePurpose
+	flags []typedFlag
 }
 
-// rolePurpose holds the flags that describe a usual role.
-type rolePurpose struct {
-	name               string
-	prefixes, services []string
-	configGrants
-}
-
-func (p *rolePurpose) register(cmd *cobra.Command) {
-	f := cmd.Flags()
-	f.StringVar(&p.name, "for", "",
-		"grant the permissions of an app, a viewer, a metrics scraper, an operator or an auditor")
-	f.StringArrayVar(&p.prefixes, "prefix", nil,
-		"key `prefix` that an app may write, or a viewer may read; may be repeated")
-	f.StringSliceVar(&p.services, "services", nil, "services that an app may register: "+serviceForms)
-	p.configGrants.register(f)
-	complete(cmd, "for", settings.Purposes()...)
-}
-
-// role returns the role that the flags describe. Without flags, it has no permissions.
-func (p *rolePurpose) role(v *invocation, name string) (prefixRole, error) {
-	given := map[string][]string{
-		"for": {p.name}, "prefix": p.prefixes, "services": p.services, "config": p.config, "publish": p.publish,
+func (a *roleAddition) run(ctx context.Context, v *invocation, role prefixRole) error {
+	if role.name == rootRole {
+		return badArgs("the role root always has all rights: choose another name")
 	}
-	if err := checkNotEmpty(v.cmd.Flags(), given); err != nil {
-		return prefixRole{}, err
+	if err := checkFormat(v.g.format, confirmation[*pb.AuthRoleAddResponse]("")(nil)); err != nil {
+		return err
 	}
-	r, err := settings.Purpose{
-		For: p.name, Prefixes: p.prefixes, Services: p.services, Config: p.config, Publish: p.publish,
-	}.Expand(name)
-	return prefixRole{name, r.Read, r.Write, r.Auditor}, wrapFailure(exitArgs, "", err)
-}
-
-// A prefixRole is a role with the key prefixes that it may read, and those that it may also write.
-type prefixRole struct {
-	name        string
-	read, write []string
-	auditor     bool
-}
-
-// createRole creates the missing parts of the role. It returns the role's permissions in the form
-// "read PREFIX".
-func (r prefixRole) createRole(ctx context.Context, auth pb.AuthClient) (grants []string, _ error) {
-	if _, err := auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: r.name}); err != nil && !isEtcdError(err, rpctypes.ErrGRPCRoleAlreadyExist) {
-		return nil, err
+	ctx, client, err := v.openLimited(ctx)
+	if err != nil {
+		return err
 	}
-	for _, perm := range r.permissions() {
-		if _, err := auth.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{Name: r.name, Perm: perm}); err != nil {
-			return nil, err
+
+	auth := pb.NewAuthClient(client.Conn())
+	before, err := storedRole(ctx, auth, role.name)
+	if err != nil {
+		return err
+	}
+	effect := settings.CompareRoles(before, role.permissions())
+	if effect.Changed {
+		if err := a.checkChange(ctx, v, role.name, before, role.permissions()); err != nil {
+			return err
+		}
+		if err := grantExactly(ctx, auth, role); err != nil {
+			return err
 		}
 	}
-	return settings.DescribeRole(enroll.NewRole(r.name, r.permissions())), nil
+
+	v.noteRights(role.name, role.permissions())
+	a.warnOfWritableSettings(v, role.permissions())
+	return printAddedRole(v, role.name, effect)
 }
 
-func (r prefixRole) permissions() []*authpb.Permission {
-	return settings.Prefixes{Read: r.read, Write: r.write, Auditor: r.auditor}.Permissions()
+// checkChange returns an error if the role exists, and would have to lose a right or has holders.
+// Whoever picks a name that is taken must not change what others may do.
+func (a *roleAddition) checkChange(
+	ctx context.Context, v *invocation, name string, before *pb.AuthRoleGetResponse, want []*authpb.Permission,
+) error {
+	if before == nil {
+		return nil
+	}
+	holders, err := callEnrollment(ctx, v, enrolladmin.RoleHolders, name)
+	if err != nil {
+		return wrapFailure(exitError, "the role exists with other rights, and its holders cannot be listed: %s", err)
+	}
+	if len(holders) == 0 && settings.CoversRights(want, before.Perm) {
+		return nil
+	}
+
+	v.noteRights(name, before.Perm)
+	v.notef("Holders: %s\n", cmp.Or(nameHolders(holders), "none"))
+	v.notef("To replace its rights:\n  %s\n", a.setCommand(v, name))
+	v.notef("To keep them, and add the new ones:\n  %s\n", a.setCommand(v, name, "--keep"))
+	return &failure{
+		code: exitError, text: fmt.Sprintf("the role %s exists with other rights, and was left as it is", name),
+		hint: "run one of the commands above, or choose another name",
+	}
+}
+
+// setCommand returns a "role set" that has the running command's rights, and connects as it does.
+func (a *roleAddition) setCommand(v *invocation, name string, extra ...string) string {
+	words := extra
+	for _, f := range a.flags {
+		words = append(words, f.words)
+	}
+	return v.cmd.Parent().CommandPath() + " set " + termescape.WithFlags(termescape.ShellArgs(name), words...)
+}
+
+// grantExactly creates the missing parts of a role, and fails if it then has any other right.
+func grantExactly(ctx context.Context, auth pb.AuthClient, role prefixRole) error {
+	if _, err := role.createRole(ctx, auth); err != nil {
+		return err
+	}
+	after, err := storedRole(ctx, auth, role.name)
+	if err == nil && settings.CompareRoles(after, role.permissions()).Changed {
+		return fmt.Errorf("another command changed the role %s at the same time: see 'role get'", role.name)
+	}
+	return err
+}
+
+// storedRole returns a role's permissions, or nil if the role does not exist.
+func storedRole(ctx context.Context, auth pb.AuthClient, name string) (*pb.AuthRoleGetResponse, error) {
+	role, err := auth.RoleGet(ctx, &pb.AuthRoleGetRequest{Role: name})
+	if isEtcdError(err, rpctypes.ErrGRPCRoleNotFound) {
+		return nil, nil
+	}
+	return role, err
+}
+
+func (v *invocation) noteRights(role string, permissions []*authpb.Permission) {
+	rights := settings.CompareRoles(nil, permissions).Added
+	if len(rights) == 0 {
+		v.notef("Role %s has no rights.\n", role)
+		return
+	}
+	v.notef("Role %s may:\n", role)
+	for _, right := range rights {
+		v.notef("  %s\n", right)
+	}
+}
+
+func printAddedRole(v *invocation, name string, d settings.Difference) error {
+	verb := "unchanged"
+	if d.Created {
+		verb = "created"
+	} else if d.Changed {
+		verb = "changed"
+	}
+	if v.g.format == "json" || v.g.format == "fields" {
+		return v.print(setResult{Name: name, setEffect: setEffect{Difference: d}, Running: []string{}})
+	}
+	return v.print(confirmation[*pb.AuthRoleAddResponse]("Role " + name + " " + verb)(&pb.AuthRoleAddResponse{}))
 }

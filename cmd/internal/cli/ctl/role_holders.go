@@ -45,6 +45,17 @@ func (v *invocation) noteLostRole(holders []enroll.Holder) {
 	v.notef("'user grant-role' and 'host-group grant' give a role back. 'role set' keeps a role's holders.\n")
 }
 
+// nameHolders returns the first few holders of a role. A group stands for its hosts and tokens.
+func nameHolders(holders []enroll.Holder) string {
+	var names []string
+	for _, h := range holders {
+		if h.Group == "" {
+			names = append(names, h.Kind+" "+h.Name)
+		}
+	}
+	return abridgeNames(names)
+}
+
 // holdersResult is the result of "role holders".
 type holdersResult struct {
 	Holders []enroll.Holder `json:"holders"`

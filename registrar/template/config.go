@@ -26,7 +26,7 @@ type File struct {
 	// Dest is the file to write. Its directory must exist.
 	Dest string `yaml:"dest"`
 	// Perms (octal), User and Group default to those of the existing file. For a new file, Perms
-	// defaults to 0644.
+	// defaults to 0640 if the template has a function that reads keys, and otherwise to 0644.
 	Perms string `yaml:"perms"`
 	User  string `yaml:"user"`
 	Group string `yaml:"group"`

@@ -93,7 +93,7 @@ func (j *job) replace(old fs.FileInfo, data []byte, approve func(path string) er
 			return err
 		}
 		if old == nil {
-			return f.Chmod(cmp.Or(j.mode, 0o644))
+			return f.Chmod(cmp.Or(j.mode, j.defaultMode()))
 		}
 		// Only root may change the owner, but a member of the group may change the group. The
 		// caller reports what could not be kept.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"text/template"
 	"time"
 
@@ -59,11 +60,20 @@ func newPass(ctx context.Context, w *worker, snap *catalog.Snapshot) *pass {
 
 func (p *pass) funcs() template.FuncMap {
 	pad := scratch{}
-	return template.FuncMap{
+	funcs := template.FuncMap{
 		"service": p.service, "services": p.services, "node": p.node, "nodes": p.nodes, "datacenters": p.datacenters,
-		"key": p.key, "keyExists": p.keyExists, "keyOrDefault": p.keyOrDefault, "config": p.config,
-		"ls": p.lister(false, false), "safeLs": p.lister(false, true), "tree": p.lister(true, false), "safeTree": p.lister(true, true),
 		"executeTemplate": p.executeTemplate, "scratch": func() scratch { return pad },
+	}
+	maps.Copy(funcs, p.keyFuncs())
+	return funcs
+}
+
+// keyFuncs returns the functions that read keys.
+func (p *pass) keyFuncs() template.FuncMap {
+	return template.FuncMap{
+		"key": p.key, "keyExists": p.keyExists, "keyOrDefault": p.keyOrDefault, "config": p.config,
+		"ls": p.lister(false, false), "safeLs": p.lister(false, true),
+		"tree": p.lister(true, false), "safeTree": p.lister(true, true),
 	}
 }
 

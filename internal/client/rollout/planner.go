@@ -203,8 +203,16 @@ func (p *planner) findFailure(s Status) string {
 
 // HideError removes a reader's error from the reason for a withdrawal.
 func HideError(reason string) string {
-	if reader, _, ok := strings.Cut(reason, refusedIt); ok {
-		return reader + refusedIt + "its error may quote the value, so see its log"
+	return EditError(reason, func(string) string { return HiddenError })
+}
+
+// HiddenError stands for a reader's error that is not shown.
+const HiddenError = "its error may quote the value, so see its log"
+
+// EditError applies edit to the reader's error in the reason for a withdrawal, if there is one.
+func EditError(reason string, edit func(string) string) string {
+	if reader, text, ok := strings.Cut(reason, refusedIt); ok {
+		return reader + refusedIt + edit(text)
 	}
 	return reason
 }

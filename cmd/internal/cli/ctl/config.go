@@ -41,6 +41,7 @@ the key with a plain get or watch are not listed.`,
 		if errors.Is(err, sdk.ErrPermissionDenied) {
 			err = withHint(exitError, err, "grant it with 'role set ROLE --keep --config PREFIX'")
 		}
+		newConcealer(v, s, nil).status(&s)
 		return configStatus{s.Key, inspect.DescribeSetting(s, time.Now())}, err
 	})
 	return cmd
@@ -74,6 +75,7 @@ func (r *rolloutRun) abort(ctx context.Context, key string) error {
 		return rollout.ErrNoKey
 	}
 
+	r.conceal = newConcealer(r.v, s, nil)
 	err = r.drive(ctx, func(ctx context.Context) (rollout.Result, error) {
 		return rollout.Abort(ctx, r.v.client, key, r.options)
 	})

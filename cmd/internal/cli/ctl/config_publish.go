@@ -33,6 +33,9 @@ func configPublishCommand(g *globals) *cobra.Command {
 key is written only after all have applied the value and are still there. If one refuses it, leaves
 or stays silent, all return to the stored value. If FILE is -, read standard input.
 
+Unless the output is a terminal, it names the fields or lines that change, but has no values, and
+they are removed from readers' errors. --dry-run then shows the changed lines, and no others.
+
 With --service, they also return if a check of a healthy instance begins to warn or fail, or if the
 instance is gone without a drain or has failed twice. Readers that start later then get the value
 together, in one last pause. Without it, health is not checked.
@@ -65,9 +68,8 @@ the same value; 3 the file is unreadable or too large; 75 another value is being
 		"first withdraw another value whose rollout is abandoned")
 	f.DurationVar(&p.options.Timeout, "timeout", 5*time.Minute,
 		"withdraw the value if a reader is silent for this long; 0 waits forever")
-	f.BoolVar(&p.dryRun, "dry-run", false, "show the difference, and offer nothing")
-	f.BoolVar(&p.options.HideErrors, "no-diff", false,
-		"omit the difference and readers' errors, to keep secrets out of logs")
+	f.BoolVar(&p.dryRun, "dry-run", false, "show the changed lines, and offer nothing")
+	f.BoolVar(&p.options.HideErrors, "no-diff", false, "omit the difference and readers' errors altogether")
 	p.install(g, cmd, p.publish)
 	return cmd
 }
@@ -102,6 +104,7 @@ func (p *publication) publish(ctx context.Context, args []string) error {
 		p.result.Services = p.services
 	}
 
+	p.conceal = newConcealer(p.v, s, value)
 	p.showDiff(s, value)
 	if p.dryRun {
 		p.result.Outcome, p.result.Readers = outcomePreviewed, len(s.Readers)
@@ -124,7 +127,13 @@ func (p *publication) publish(ctx context.Context, args []string) error {
 
 // showDiff adds the difference to the result. Plain output shows it at once.
 func (p *publication) showDiff(s rollout.Status, value []byte) {
-	d := valuediff.Of(s.Stored.Data, value)
+	compare := valuediff.Places // the output is probably a log
+	if p.v.results.terminal {
+		compare = valuediff.Of
+	} else if p.dryRun {
+		compare = valuediff.ChangedLines
+	}
+	d := compare(s.Stored.Data, value)
 	if p.options.HideErrors || len(d.Lines) == 0 {
 		return
 	}

@@ -21,6 +21,7 @@ type rolloutRun struct {
 	args          []string
 	local, global []typedFlag
 	options       rollout.Options
+	conceal       concealer
 	result        rolloutResult
 }
 
@@ -48,7 +49,7 @@ func (r *rolloutRun) install(g *globals, cmd *cobra.Command, fn func(context.Con
 func (r *rolloutRun) drive(ctx context.Context, operation func(context.Context) (rollout.Result, error)) error {
 	ctx, stop := r.v.interruptible(ctx)
 	defer stop()
-	progress := rolloutProgress{hideErrors: r.options.HideErrors}
+	progress := rolloutProgress{hideErrors: r.options.HideErrors, conceal: r.conceal}
 	r.options.Progress = func(s rollout.Status) {
 		if line := progress.update(s, time.Now()); line != "" {
 			r.v.notef("%s\n", line)
@@ -71,6 +72,9 @@ func (r *rolloutRun) drive(ctx context.Context, operation func(context.Context) 
 		return nil
 	}
 
+	if withdrawn, ok := errors.AsType[*rollout.WithdrawnError](err); ok {
+		withdrawn.Reason = r.conceal.reason(withdrawn.Reason)
+	}
 	r.result.Outcome = outcomeOf(err, progress.step != 0)
 	if r.result.Outcome == outcomeUnknown {
 		r.v.notef("The rollout was not seen to end, so readers may be using either value.\n")
@@ -140,6 +144,7 @@ const (
 // rolloutProgress turns a rollout's states into a few lines for each stage.
 type rolloutProgress struct {
 	hideErrors bool
+	conceal    concealer
 
 	step        int64
 	nextNotice  time.Time
@@ -161,7 +166,7 @@ func (p *rolloutProgress) update(s rollout.Status, now time.Time) string {
 	switch {
 	case s.Offer.Failure != "" && !p.withdrawing:
 		p.withdrawing = true
-		reason := s.Offer.Failure
+		reason := p.conceal.reason(s.Offer.Failure)
 		if p.hideErrors {
 			reason = rollout.HideError(reason) // another command may have written it
 		}

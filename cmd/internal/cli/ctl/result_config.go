@@ -80,6 +80,9 @@ func (r rolloutResult) fields(t *text) {
 	t.printf("\"Revision\" : %d\n\"Readers\" : %d\n\"Used\" : %d\n", r.Revision, r.Readers, r.Used)
 	t.printf("\"Offered\" : %d\n\"Unasked\" : %d\n", r.Offered, r.Unasked)
 	t.printf("\"Exited\" : %d\n", r.Exited)
+	for _, l := range r.Diff {
+		t.printf("\"Diff\" : %q\n", l.Op+" "+l.Text)
+	}
 	printEach(t, "\"Service\" : %q\n", r.Services)
 	printEach(t, "\"Left\" : %q\n", r.Left)
 	printEach(t, "\"Unconfirmed\" : %q\n", r.Unconfirmed)

@@ -54,12 +54,12 @@ func Of(old, now []byte) (d Diff) {
 		d.addBytes(old, now)
 	case isFlatJSON(old) && isFlatJSON(now):
 		if a, b := indent(old), indent(now); !bytes.Equal(a, b) {
-			d.addText(a, b)
+			d.addText(a, b, contextLines)
 			break
 		}
 		fallthrough // only the white space differs
 	default:
-		d.addText(old, now)
+		d.addText(old, now, contextLines)
 	}
 	return d
 }
@@ -129,8 +129,22 @@ func (d *Diff) addBytes(old, now []byte) {
 	}
 }
 
-// addText adds the changed lines in the unified format.
-func (d *Diff) addText(old, now []byte) {
+// addText adds the changed lines in the unified format, with that many unchanged lines around them.
+func (d *Diff) addText(old, now []byte, context int) {
+	a, b, edits, first := d.compareLines(old, now)
+	for len(edits) > 0 {
+		n := 1
+		for n < len(edits) && edits[n].Start-edits[n-1].End <= 2*context {
+			n++
+		}
+		d.addHunk(a, b, edits[:n], first, context)
+		edits = edits[n:]
+	}
+}
+
+// compareLines returns the lines of both values around their differences, and the edits that turn a
+// into b. The lines a[0] and b[0] have the number first.
+func (d *Diff) compareLines(old, now []byte) (a, b []string, edits []lcs.Diff, first int) {
 	// Split only the lines from just before the first difference to just after the last one.
 	prefix, suffix := commonEnds(old, now)
 	start := prefix
@@ -144,22 +158,14 @@ func (d *Diff) addText(old, now []byte) {
 	}
 	a, cutA := splitLines(old[start : len(old)-suffix])
 	b, cutB := splitLines(now[start : len(now)-suffix])
-	edits := lcs.DiffLines(a, b)
+	edits = lcs.DiffLines(a, b)
 	if cutA || cutB {
 		d.Truncated = true
 		if n := len(edits); n > 1 && (cutA && edits[n-1].End == len(a) || cutB && edits[n-1].ReplEnd == len(b)) {
 			edits = edits[:n-1] // the cut itself may have caused this edit
 		}
 	}
-	first := 1 + bytes.Count(old[:start], []byte("\n"))
-	for len(edits) > 0 {
-		n := 1
-		for n < len(edits) && edits[n].Start-edits[n-1].End <= 2*contextLines {
-			n++
-		}
-		d.addHunk(a, b, edits[:n], first)
-		edits = edits[n:]
-	}
+	return a, b, edits, 1 + bytes.Count(old[:start], []byte("\n"))
 }
 
 // splitLines returns at most maxCompared lines with their line endings, and reports whether there
@@ -175,9 +181,9 @@ func splitLines(v []byte) (lines []string, cut bool) {
 }
 
 // addHunk adds adjacent edits with their context. The lines a[0] and b[0] have the number first.
-func (d *Diff) addHunk(a, b []string, edits []lcs.Diff, first int) {
+func (d *Diff) addHunk(a, b []string, edits []lcs.Diff, first, context int) {
 	head, tail := edits[0], edits[len(edits)-1]
-	before, after := min(contextLines, head.Start), min(contextLines, len(a)-tail.End)
+	before, after := min(context, head.Start), min(context, len(a)-tail.End)
 	d.add("@", fmt.Sprintf("-%d,%d +%d,%d",
 		first+head.Start-before, before+tail.End-head.Start+after, first+head.ReplStart-before, before+tail.ReplEnd-head.ReplStart+after))
 	unchanged := func(lines []string) {

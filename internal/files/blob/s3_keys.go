@@ -19,7 +19,8 @@ import (
 // no fallback from one source to the next, so only o.IAM can cause a request to a metadata service.
 func chooseKeys(o Options) (provider credentials.Provider, help string, err error) {
 	if o.IAM {
-		return newIAM(o), "check the role of this machine or pod, or remove --s3-iam to use static keys", nil
+		iam, err := newIAM(o)
+		return iam, "check the role of this machine or pod, or remove --s3-iam to use static keys", err
 	}
 	switch id, secret := o.Getenv("AWS_ACCESS_KEY_ID"), o.Getenv("AWS_SECRET_ACCESS_KEY"); {
 	case id != "" && secret != "":
@@ -60,15 +61,36 @@ func (f keysFile) RetrieveWithCredContext(cc *credentials.CredContext) (credenti
 
 // newIAM returns the provider for a web identity token, a container's role or a machine's role. It
 // honours the variables with which the AWS SDKs redirect those services.
-func newIAM(o Options) *credentials.IAM {
-	iam := &credentials.IAM{Region: o.Region, Client: &http.Client{Timeout: o.StallTimeout, Transport: &http.Transport{Proxy: proxyUnlessLinkLocal, DisableKeepAlives: true}}}
-	switch {
-	case o.Getenv("AWS_WEB_IDENTITY_TOKEN_FILE") != "":
-		iam.Endpoint = o.Getenv("AWS_ENDPOINT_URL_STS")
-	case o.Getenv("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") == "" && o.Getenv("AWS_CONTAINER_CREDENTIALS_FULL_URI") == "":
-		iam.Endpoint = strings.TrimSuffix(o.Getenv("AWS_EC2_METADATA_SERVICE_ENDPOINT"), "/")
+func newIAM(o Options) (*credentials.IAM, error) {
+	transport := &http.Transport{Proxy: proxyUnlessLinkLocal, DisableKeepAlives: true}
+	iam := &credentials.IAM{Region: o.Region, Client: &http.Client{Timeout: o.StallTimeout, Transport: transport}}
+	if o.Getenv("AWS_WEB_IDENTITY_TOKEN_FILE") == "" {
+		if o.Getenv("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI")+o.Getenv("AWS_CONTAINER_CREDENTIALS_FULL_URI") == "" {
+			iam.Endpoint = strings.TrimSuffix(o.Getenv("AWS_EC2_METADATA_SERVICE_ENDPOINT"), "/")
+		}
+		return iam, nil
 	}
-	return iam
+
+	// The token is a secret, so it never goes to a server that was named for S3 alone.
+	configured := cmp.Or(o.Getenv("AWS_ENDPOINT_URL_STS"), o.Getenv("AWS_ENDPOINT_URL"))
+	if configured == "" {
+		return iam, nil
+	}
+	sts, err := parseEndpoint(configured)
+	if err != nil {
+		return nil, errors.New("invalid AWS_ENDPOINT_URL_STS or AWS_ENDPOINT_URL: give only a scheme, host and path")
+	}
+	iam.Endpoint = sts.String()
+
+	// --s3-cacert applies if one server has both services.
+	if s3, err := parseEndpoint(o.configuredEndpoint()); err == nil && s3.Host == sts.Host {
+		shared, err := newTransport(s3, o.CACert)
+		if err != nil {
+			return nil, err
+		}
+		transport.TLSClientConfig = shared.TLSClientConfig
+	}
+	return iam, nil
 }
 
 // proxyUnlessLinkLocal keeps requests for a metadata service away from an HTTP proxy, which would

@@ -35,7 +35,7 @@ func openS3(location string, o Options) (Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	endpoint, err := parseEndpoint(cmp.Or(o.Endpoint, o.Getenv("AWS_ENDPOINT_URL_S3"), o.Getenv("AWS_ENDPOINT_URL"), amazonEndpoint))
+	endpoint, err := parseEndpoint(cmp.Or(o.configuredEndpoint(), amazonEndpoint))
 	if err != nil {
 		return nil, err
 	}
@@ -53,11 +53,17 @@ func openS3(location string, o Options) (Store, error) {
 	b := &bucket{caller: newCaller(o.StallTimeout), keys: credentials.New(provider), keysHelp: help, name: name, prefix: prefix, partSize: defaultPartSize}
 	b.endpoint = endpoint.Scheme + "://" + strings.ToLower(endpoint.Host) + strings.TrimRight(endpoint.Path, "/")
 	for _, r := range routesTo(endpoint, name) {
+		region, err := chooseRegion(r.host, o)
+		if err != nil {
+			return nil, err
+		}
 		client, err := minio.NewCore(r.host, &minio.Options{
 			Creds: b.keys, Secure: endpoint.Scheme == "https", Transport: routeTransport{transport, r.path, b.keys}, MaxRetries: attempts,
-			Region: cmp.Or(o.Region, o.Getenv("AWS_REGION"), o.Getenv("AWS_DEFAULT_REGION")), BucketLookup: r.style,
+			Region: region, BucketLookup: r.style,
 		})
 		if err == nil {
+			// A dual-stack name also works with IPv6 alone, but does not resolve to a private endpoint.
+			client.SetS3EnableDualstack(o.configuredEndpoint() == "" || strings.Contains(r.host, "dualstack."))
 			b.routes = append(b.routes, client)
 		} else if len(b.routes) == 0 {
 			return nil, fmt.Errorf("invalid --s3-endpoint: %w", err)
@@ -67,6 +73,27 @@ func openS3(location string, o Options) (Store, error) {
 		b.client.Store(b.routes[0])
 	}
 	return b, nil
+}
+
+// configuredEndpoint returns the S3 server's URL, or "" if it is left to Muster.
+func (o Options) configuredEndpoint() string {
+	return cmp.Or(o.Endpoint, o.Getenv("AWS_ENDPOINT_URL_S3"), o.Getenv("AWS_ENDPOINT_URL"))
+}
+
+// regionalHost matches the name of Amazon S3 in one region.
+var regionalHost = regexp.MustCompile(`^s3[.-](?:dualstack\.)?([a-z]{2}(?:-[a-z]+)+-\d+)\.amazonaws\.com\b`)
+
+// chooseRegion returns the bucket's region, or "" if the server must be asked. The client derives
+// Amazon's host from the region, so any other region than the host's own would bypass that host.
+func chooseRegion(host string, o Options) (string, error) {
+	m := regionalHost.FindStringSubmatch(host)
+	switch {
+	case m == nil:
+		return cmp.Or(o.Region, o.Getenv("AWS_REGION"), o.Getenv("AWS_DEFAULT_REGION")), nil
+	case o.Region != "" && o.Region != m[1]:
+		return "", fmt.Errorf("the S3 endpoint is in the region %s, but --s3-region is %s: remove one", m[1], o.Region)
+	}
+	return m[1], nil
 }
 
 // s3Address matches SCHEME://BUCKET.s3.DOMAIN/PREFIX and SCHEME://s3.DOMAIN/BUCKET/PREFIX. Where the

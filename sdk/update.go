@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -29,11 +28,8 @@ import (
 // write is lost, Update looks for the write in the keys' history, where Muster keeps a random stamp
 // with it. Update returns [ErrUnknownOutcome] if it has no proof either way: if ctx ends first, if
 // the history was compacted or replaced by a restore, if the change only creates or only deletes
-// keys, or if it finds the same change without the stamp. etcd keeps no stamps, and keys that end
+// keys, or if it finds the same change without any stamp. etcd keeps no stamps, and keys that end
 // in a slash get none. After any other error the change was not applied.
-//
-// Update first claims the keys by rewriting them with their old values. Watchers see that as a put,
-// and versions advance by two.
 //
 // Update stores nothing else. It needs read access to keys and write access to those it changes.
 func Update(ctx context.Context, c *Client, keys []string, change func(values map[string][]byte) error) (revision int64, err error) {
@@ -61,8 +57,8 @@ func Update(ctx context.Context, c *Client, keys []string, change func(values ma
 		case ctx.Err() == nil || u.rev != 0 || last == nil:
 			last = again
 		}
-		// Make the delay at least as long as several round trips. Otherwise concurrent calls of
-		// Update would keep overwriting each other's claims on the keys.
+		// Make the delay at least as long as several round trips. Otherwise competing calls would
+		// mostly conflict again.
 		backoff.Raise(2 * min(time.Since(began), 100*time.Millisecond))
 		if !backoff.Wait(ctx) {
 			return 0, last.giveUp(ctx)
@@ -85,8 +81,8 @@ type notApplied struct{ reason error }
 func (e *notApplied) Error() string { return e.reason.Error() }
 
 // giveUp returns the error for an Update whose context has ended. The error deliberately does not
-// wrap e.reason. That reason may be an ErrUnknownOutcome from claiming the keys, which would
-// wrongly suggest that the change might have been applied.
+// wrap e.reason. That reason concerns a request, and must not suggest that the change might have
+// been applied.
 func (e *notApplied) giveUp(ctx context.Context) error {
 	err := ctx.Err()
 	if cause := context.Cause(ctx); !errors.Is(cause, err) {
@@ -112,10 +108,8 @@ type update struct {
 	caller context.Context
 	stamp  int64 // identifies the commit
 
-	before map[string]stampedKV // the keys that existed at revision rev
-	// rev is the revision at which the keys were read. After the keys are claimed, it is the
-	// revision of the claim.
-	rev     int64
+	before  map[string]stampedKV // the keys that existed at revision rev
+	rev     int64                // the revision at which the keys were read
 	puts    map[string][]byte
 	deletes []string
 	// probeKey is an existing key that the commit changes, or "" if the commit only creates keys.
@@ -143,9 +137,6 @@ func (u *update) attempt(change func(map[string][]byte) error) (int64, error) {
 	}
 	if len(u.puts)+len(u.deletes) == 0 {
 		return u.rev, nil
-	}
-	if err := u.claim(ctx); err != nil {
-		return 0, startOver(ctx, err)
 	}
 	rev, err := u.commit(ctx)
 	switch {
@@ -218,65 +209,31 @@ func (u *update) plan(change func(map[string][]byte) error) error {
 	return nil
 }
 
-// The method guarded runs ops in a transaction, provided that none of the keys has changed since
-// u.rev. Otherwise it returns errConflict.
-func (u *update) guarded(ctx context.Context, ops []Op) (int64, error) {
+// commit writes the change, provided that none of the keys has changed since u.rev. Otherwise it
+// returns errConflict.
+func (u *update) commit(ctx context.Context) (int64, error) {
 	// Check the caller's own context, because its cancellation reaches ctx only after a delay.
 	if u.caller.Err() != nil {
 		return 0, errConflict
 	}
-	t := Txn{Then: ops}
+
+	var t Txn
 	for _, key := range u.keys {
 		t.If = append(t.If, CmpMod(key, "=", u.before[key].ModRevision))
+		value, put := u.puts[key]
+		switch {
+		case put && u.before[key].Lease != 0:
+			t.Then = append(t.Then, u.stampedPut(key, value, WithIgnoreLease()))
+		case put:
+			t.Then = append(t.Then, u.stampedPut(key, value))
+		case slices.Contains(u.deletes, key):
+			t.Then = append(t.Then, OpDelete(key))
+		}
 	}
+
 	r, err := u.client.Txn(ctx, t)
 	if err == nil && !r.Succeeded {
 		err = errConflict
 	}
 	return r.Header.Revision, err
-}
-
-// opTouch advances a key's revision and changes nothing else.
-func opTouch(key string) Op { return OpPut(key, nil, WithIgnoreValue(), WithIgnoreLease()) }
-
-// claim marks the existing keys that the commit will change, by writing them again with their
-// current values. Every other Update must do the same before it writes a new value. So if the next
-// write to a key changes its value, that write cannot come from another Update.
-func (u *update) claim(ctx context.Context) error {
-	if u.probeKey == "" || len(u.puts) == 0 {
-		return nil
-	}
-	var claimed []stampedKV
-	var ops []Op
-	for _, key := range slices.AppendSeq(slices.Clone(u.deletes), maps.Keys(u.puts)) {
-		if kv, ok := u.before[key]; ok {
-			claimed, ops = append(claimed, kv), append(ops, opTouch(key))
-		}
-	}
-	rev, err := u.guarded(ctx, ops)
-	if err != nil {
-		return err
-	}
-	u.rev = rev
-	for _, kv := range claimed {
-		kv.ModRevision, kv.Version = rev, kv.Version+1
-		u.before[kv.Key] = kv
-	}
-	return nil
-}
-
-func (u *update) commit(ctx context.Context) (int64, error) {
-	var ops []Op
-	for _, key := range u.keys {
-		value, put := u.puts[key]
-		switch {
-		case put && u.before[key].Lease != 0:
-			ops = append(ops, u.stampedPut(key, value, WithIgnoreLease()))
-		case put:
-			ops = append(ops, u.stampedPut(key, value))
-		case slices.Contains(u.deletes, key):
-			ops = append(ops, OpDelete(key))
-		}
-	}
-	return u.guarded(ctx, ops)
 }

@@ -56,7 +56,7 @@ func (u *update) decide(ctx context.Context) (int64, error) {
 	// Rewrite u.probeKey, so that all delayed attempts fail.
 	fence, err := u.client.Txn(ctx, Txn{
 		If:   []Cmp{CmpMod(u.probeKey, "=", u.before[u.probeKey].ModRevision)},
-		Then: []Op{opTouch(u.probeKey)},
+		Then: []Op{OpPut(u.probeKey, nil, WithIgnoreValue(), WithIgnoreLease())},
 	})
 	if err != nil {
 		return 0, err
@@ -163,11 +163,16 @@ func (u *update) stampedPut(key string, value []byte, opts ...Option) Op {
 	return op
 }
 
-// checkStamp returns an error unless this update's commit wrote one of kvs.
+// checkStamp tells who wrote kvs, which hold this update's change. It returns nil if the commit
+// did, errConflict if another update did, and otherwise another error.
 func (u *update) checkStamp(kvs map[string]stampedKV) error {
 	for key := range u.puts {
-		if kvs[key].stamp == u.stamp {
+		switch kvs[key].stamp {
+		case 0:
+		case u.stamp:
 			return nil
+		default:
+			return errConflict
 		}
 	}
 	return errors.New("the keys were changed as intended, but possibly by another client or a lease expiry")

@@ -148,6 +148,14 @@ func TestUpdateResolvesALostCommit(t *testing.T) {
 		"identical update": {increment, func(s scene) {
 			must.Get(sdk.Update(s.Context(), s.direct, []string{"n"}, increment))
 		}, "3/", false},
+		"identical update, then other": {increment, func(s scene) {
+			must.Get(sdk.Update(s.Context(), s.direct, []string{"n"}, increment))
+			put(s, "n", "7")
+		}, "8/", false},
+		"identical put after an update": {increment, func(s scene) {
+			must.Get(sdk.Update(s.Context(), s.direct, []string{"n"}, increment))
+			put(s, "n", "2")
+		}, "3/", false},
 		"identical put":         {increment, func(s scene) { put(s, "n", "2") }, "2/", true},
 		"identical, then other": {increment, func(s scene) { put(s, "n", "2"); put(s, "n", "7") }, "7/", true},
 		"compacted":             {increment, func(s scene) { s.execute(); compact(s) }, "2/", false},
@@ -202,6 +210,16 @@ func TestUpdateResolvesALostCommit(t *testing.T) {
 	}
 }
 
+func TestUpdateWritesOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := membertest.Open(t).Client(t)
+		before := must.Get(c.Put(t.Context(), "n", []byte("1"))).Header.Revision
+		if rev := must.Get(sdk.Update(t.Context(), c, []string{"n"}, increment)); rev != before+1 {
+			t.Errorf("the update advanced the revision from %d to %d", before, rev)
+		}
+	})
+}
+
 func TestUpdateWaitsThroughAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &link{member: membertest.Open(t)}
@@ -254,12 +272,14 @@ func TestUpdateDoesNotBlameAHealthyClusterForItsDeadline(t *testing.T) {
 			return nil
 		})
 		must.Get(c.Put(t.Context(), "n", []byte("0")))
-		// The first timeout expires during Update's read, and the second during its next request.
-		for _, limit := range []time.Duration{time.Second / 2, 3 * time.Second / 2} {
-			_, err := sdk.Update(timeout(t, limit), c, []string{"n"}, increment)
-			if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, sdk.ErrUnavailable) || errors.Is(err, sdk.ErrUnknownOutcome) {
-				t.Errorf("after %v: got %v; want only the deadline", limit, err)
-			}
+		_, err := sdk.Update(timeout(t, time.Second/2), c, []string{"n"}, increment)
+		isMisleading := errors.Is(err, sdk.ErrUnavailable) || errors.Is(err, sdk.ErrUnknownOutcome)
+		if !errors.Is(err, context.DeadlineExceeded) || isMisleading {
+			t.Errorf("during the read: got %v; want only the deadline", err)
+		}
+		_, err = sdk.Update(timeout(t, 3*time.Second/2), c, []string{"n"}, increment)
+		if !errors.Is(err, sdk.ErrUnknownOutcome) {
+			t.Errorf("during the write: got %v; want an unknown outcome", err)
 		}
 		time.Sleep(time.Second) // let the delayed reply arrive
 	})

@@ -73,9 +73,8 @@ func (b *Barrier) set(ctx context.Context, to string) error {
 		if err != nil {
 			return errorSet.Describe(b.name, err)
 		}
-		// Raise rewrites a value with white space, which releases up to 0.7.0 treat as lowered.
 		kv, _ := r.First()
-		if string(kv.Value) == to || (to == lowered && !isRaised(kv)) {
+		if isRaised(kv) == (to != lowered) {
 			return nil
 		}
 		if isOtherRecipe(kv) {

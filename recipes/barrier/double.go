@@ -46,7 +46,7 @@ func NewDouble(s *sdk.Session, name string, n int) *Double {
 //	broken 17   one of them was lost first
 //
 // If some of those keys were passed over because they expect another number of participants, the
-// round's number follows, as in "open 17 3". Releases up to 0.7.0 ignore it.
+// round's number follows, as in "open 17 3".
 const (
 	open   = "open"
 	done   = "done"

@@ -30,7 +30,7 @@
 // while it waited is never elected.
 //
 // A candidate that had to wait rewrites its key when it is elected. Observers that use etcd's
-// client or an earlier release may therefore report that leader twice, with the same key and value.
+// client may therefore report that leader twice, with the same key and value.
 //
 // # Guarantees
 //

@@ -56,7 +56,7 @@ func (c *call) stats(ctx context.Context) error {
 }
 
 // waitingSeconds returns nil if no member reports the time, because the counts are useful without
-// it. Members of release 0.7.0 and earlier do not.
+// it. etcd does not.
 func (c *call) waitingSeconds(ctx context.Context, s queue.Stats) *float64 {
 	if s.Ready == 0 {
 		return new(0.0)

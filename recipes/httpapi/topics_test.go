@@ -37,7 +37,7 @@ func TestLastEventIDOverridesFromAndNamesItsHistory(t *testing.T) {
 	must.Get(r.client.Get(r.ctx, "any")) // the client learns the history ID from a response
 	position, history, _ := strings.Cut(id, ".")
 	equal(t, "the ID's history", history, r.client.History())
-	equal(t, "after an ID of an earlier release", r.resume("topics/t", position).next("message").Value, "b")
+	equal(t, "after an ID without a history", r.resume("topics/t", position).next("message").Value, "b")
 	if now := r.stream("GET topics/t").next("subscribed").eventID; history == "" || !strings.HasSuffix(now, "."+history) {
 		t.Errorf("the ID of now is %q in history %q", now, history)
 	}

@@ -32,7 +32,7 @@
 //
 // A waiter also gets its turn while the store is full. In three cases a waiting key stays on the
 // session's lease instead of moving: with [WithSessionKey], if the store is full when the wait
-// begins, and if the cluster is etcd or has members of an earlier release.
+// begins, and if the cluster is etcd.
 //
 // A user needs permission to read and write the prefix NAME/, and nothing else. Keep other keys out
 // of that prefix: they block the lock. If such a key has no lease, Lock fails at once and names it.

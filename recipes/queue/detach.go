@@ -34,7 +34,7 @@ func (q *Queue) Resume(ctx context.Context, s *sdk.Session, id string) (*Item, e
 		}
 		c := &Consumer{q: q, session: s, ctx: s.Context(), marker: q.markerOf(claim.Key), limit: q.maxAttempts}
 		if !q.hasMaxAttempts {
-			c.limit = q.limitOf(c.marker)
+			c.limit = limitOf(c.marker)
 		}
 		item := c.newItem(state, claim)
 		far, _ := r.Results[1].Get.First()

@@ -34,17 +34,14 @@
 //   - If a consumer dies or is suspended, its items can be claimed again when its lease expires.
 //   - An item that kills its process costs the other items there an attempt too. To separate them,
 //     an item that loses a second session, or one after two other failures, returns at random 2 to
-//     7 s after a consumer finds it. That range doubles with each further loss in a row, up to
-//     5 minutes. The item returns at once with [WithStrictOrder], or if that consumer runs release
-//     0.8.0 or earlier. Work that takes several minutes can still overlap.
+//     7 s after a consumer finds it. That range doubles with each further loss in a row, up to 5
+//     minutes. The item returns at once with [WithStrictOrder]. Work that takes several minutes can
+//     still overlap.
 //   - A waiting consumer or the dispatcher (see below) may die, be suspended or lose its
 //     permission. It then delays items for at most 5 s, whatever its TTL, and uses up no attempt.
 //     The exception is a consumer that dies within about two seconds of its last item: items that
 //     reach it in the next 5 s count as claimed. With more than 200 Consumers, these 5 s grow to at
 //     most 15 s.
-//   - If the dispatcher runs a release that predates [Work], an item offered to a dead waiter is
-//     requeued only after that waiter's TTL, and the dispatcher's own [WithMaxAttempts] applies to
-//     expired claims. Upgrade all consumers to avoid both.
 //   - If the response to a Put is lost, Put finds the outcome in the store's history, so the item
 //     is neither lost nor duplicated. If that history is compacted, the error is
 //     sdk.ErrUnknownOutcome; a [Message] with a DedupID can safely be put again. To stop a delayed
@@ -89,9 +86,9 @@
 // If there is a consumer for every ready item, the member stores a new item as already claimed by
 // the most recent waiter. It leaves every 33rd item to the dispatcher, so that other consumers get
 // work too. To pair items with waiters, the member keeps a wait in memory for up to 50 ms before
-// writing its key. No stream is used with strict order, etcd, or older members or agents. Calls
-// that may be for different users share neither a stream nor a transaction: those of a client with
-// a token source (sdk.Config.Tokens), and those whose context has outgoing gRPC metadata.
+// writing its key. No stream is used with strict order or etcd. Calls that may be for different
+// users share neither a stream nor a transaction: those of a client with a token source
+// (sdk.Config.Tokens), and those whose context has outgoing gRPC metadata.
 //
 // # Concurrency
 //

@@ -65,33 +65,22 @@ func (q *Queue) markerOf(key string) string {
 }
 
 // limitTag precedes the attempt limit at the end of a consumer's marker name. Because the name
-// holds the limit, any client that requeues the consumer's claims can apply it. Markers from
-// earlier releases have neither the tag nor a limit.
+// holds the limit, any client that requeues the consumer's claims can apply it.
 const limitTag = "-max"
 
-func (q *Queue) limitOf(marker string) int {
+// limitOf returns the attempt limit in a marker's name. Claims that an early release stored have
+// none, so they become ready again, and the next consumer's limit applies.
+func limitOf(marker string) int {
 	_, tag, _ := strings.Cut(marker, limitTag)
-	if n, err := strconv.Atoi(tag); err == nil {
-		return n
-	}
-	return q.maxAttempts
-}
-
-// knowsLimit reports whether this client knows the attempt limit of the items held under a marker.
-// Without the limit, a client that is not a consumer cannot tell whether the items are dead
-// letters. It then counts them as ready, and leaves it to a consumer to move them.
-func (q *Queue) knowsLimit(marker string) bool {
-	return q.hasMaxAttempts || !strings.HasPrefix(marker, working) || strings.Contains(marker, limitTag)
+	limit, _ := strconv.Atoi(tag)
+	return limit
 }
 
 // needsNoConsumer is a filter that accepts the moves that any client may make. Only a consumer
 // spreads items, because others, such as ctl, may not know that the order is strict.
-func (q *Queue) needsNoConsumer(m move) bool {
-	return !m.spread && q.knowsLimit(q.markerOf(m.from.Key))
-}
+func needsNoConsumer(m move) bool { return !m.spread }
 
-// anyMove is a filter that accepts every move. Only consumers may use it: if a marker's name
-// contains no attempt limit, they can apply their own.
+// anyMove is a filter that accepts every move. Only consumers may use it.
 func anyMove(move) bool { return true }
 
 // base returns the item ID at the end of key.

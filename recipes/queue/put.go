@@ -249,7 +249,7 @@ func (q *Queue) reserve(ctx context.Context, b *batch, missing int) error {
 		// Some claimed items may belong to dead consumers and have no attempts left. They are dead
 		// letters, which do not count against the maximum depth. Move them and count again.
 		if r.Results[2].Get.Count > 0 {
-			if found, err := q.requeueAbandoned(ctx, q.needsNoConsumer); found && err == nil {
+			if found, err := q.requeueAbandoned(ctx, needsNoConsumer); found && err == nil {
 				return q.reserve(ctx, b, missing)
 			}
 		}

@@ -72,37 +72,18 @@ func TestDispatcherHalvesOversizedBatch(t *testing.T) {
 	})
 }
 
-func TestAnExpiredClaimWithoutALimitIsLeftToAConsumer(t *testing.T) {
+// The lease markers that early releases stored have no attempt limit.
+func TestAStoredClaimWithoutALimitIsDeliveredAgain(t *testing.T) {
 	const id = "7f-0000000000001-000000000000"
-	// expire leaves an abandoned claim in the format of earlier releases, whose lease markers have
-	// no attempt limit.
-	expire := func(r *rig) {
+	run(t, "although it is over the default limit", func(r *rig) {
 		r.set("q/items/"+id, "")
 		r.set("q/held/work/1-2/"+id, `1 11 0 "" a`)
-	}
-	run(t, "other clients leave it", func(r *rig) {
-		expire(r)
-		_, err := r.other.Put(r.within(time.Minute), text("b"))
-		r.is(err, queue.ErrFull)
-		for _, bury := range []func(context.Context, ...string) (int, error){r.other.Replay, r.other.Drop} {
-			n, err := bury(r.Context())
-			r.is(err, nil)
-			r.equal(n, 0)
-		}
 		s, err := r.other.Stats(r.Context())
 		r.is(err, nil)
 		r.equal([3]int64{s.Ready, s.Working, s.Dead}, [3]int64{1, 0, 0})
-		r.equal(len(r.keys("q/held/")), 1)
-		r.takes(r.join(queue.New(r.store, "q", queue.WithMaxAttempts(100))), 1, "a12")
+
+		_, err = r.other.Put(r.within(time.Minute), text("b"))
+		r.is(err, queue.ErrFull)
+		r.takes(r.join(r.mine), 1, "a12")
 	}, queue.WithMaxDepth(1))
-	run(t, "a consumer applies the default limit", func(r *rig) {
-		expire(r)
-		r.join(r.mine)
-		r.equal(len(r.keys("q/dead/")), 1)
-	})
-	run(t, "a producer applies the limit that it was given", func(r *rig) {
-		expire(r)
-		r.put("b")
-		r.equal(len(r.keys("q/dead/")), 1)
-	}, queue.WithMaxDepth(1), queue.WithMaxAttempts(11))
 }

@@ -27,7 +27,7 @@ func (q *Queue) Drop(ctx context.Context, ids ...string) (int, error) {
 // removeDead moves the dead letters with the given IDs, or all, and returns how many it has moved.
 func (q *Queue) removeDead(ctx context.Context, ids []string, to string) (n int, err error) {
 	// Some dead letters may still be under held/, so move them first.
-	if _, err := q.requeueAbandoned(ctx, q.needsNoConsumer); err != nil {
+	if _, err := q.requeueAbandoned(ctx, needsNoConsumer); err != nil {
 		return 0, err
 	}
 

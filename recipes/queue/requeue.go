@@ -87,9 +87,6 @@ func (q *Queue) eachOrphan(ctx context.Context, rev int64, n census, visit func(
 
 	return q.readOrphans(ctx, rev, append(abandoned, due...), func(moves []move) error {
 		for _, m := range moves {
-			if !q.knowsLimit(q.markerOf(m.from.Key)) {
-				m.to = ready
-			}
 			visit(m)
 		}
 		return nil
@@ -182,7 +179,7 @@ func (q *Queue) orphaned(kv sdk.KV) (m move, err error) {
 		return m, nil
 	}
 
-	m.to = nextPlace(m.state, q.limitOf(marker))
+	m.to = nextPlace(m.state, limitOf(marker))
 	if simbug.On(simbug.NeverDead) {
 		m.to = ready
 	}

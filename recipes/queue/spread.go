@@ -17,8 +17,8 @@ import (
 // sessionEnded is the reason of an attempt whose session was lost.
 const sessionEnded = "its consumer's session ended"
 
-// lossesSuffix ends a stored reason that includes the number of losses. The number is part of the
-// reason so that earlier releases can read the state.
+// lossesSuffix ends a stored reason that includes the number of losses. It is part of the stored
+// format.
 const lossesSuffix = " in a row)"
 
 // isLoss reports whether an attempt that failed for the given reason lost its worker.

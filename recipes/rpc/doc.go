@@ -35,25 +35,24 @@
 // keeps its place. If there are more, or if the two arrive within moments of each other, the
 // remaining calls may have to rejoin the queue at its end.
 //
-// etcd's client-side mutex and members of earlier releases adopt an existing key without writing
-// it, so a key at the front of the queue may be held even though its call was abandoned. An
-// abandoned key therefore stays until its lease ends, or until its owner locks and unlocks, in
-// these cases:
+// etcd's client-side mutex adopts an existing key without writing it, so a key at the front of the
+// queue may be held even though its call was abandoned. An abandoned key therefore stays until its
+// lease ends, or until its owner locks and unlocks, in these cases:
 //
 //   - It reaches the front before its mark has expired.
 //   - Its user lost the permission, and before the key could be withdrawn, it reached the front or
 //     its member was killed.
 //   - The key has no mark, and its member was killed or its user lost the permission; the call then
-//     fails only at its turn. There is no mark if the store was full, the key is longer than 4 KiB,
-//     or authentication is enabled and a member still runs an earlier release.
+//     fails only at its turn. There is no mark if the store was full, or the key is longer than 4
+//     KiB.
 //   - It is at the front when its member tries to withdraw it, and one of these is true: another
 //     call has shared the key, the member was suspended, or the withdrawal took more than a second
 //     (5 s if the key never waited).
 //
 // Two races remain, as in etcd. First, if a call gives up just as it is granted, its member deletes
-// the key. A retry through etcd's mutex or an earlier release may adopt the key just before, and so
-// lose it. Second, etcd's client-side Campaign does not check its key after waiting, so it misses
-// the withdrawal of an adopted key. Use a new lease for such retries.
+// the key. A retry through etcd's mutex may adopt the key just before, and so lose it. Second,
+// etcd's client-side Campaign does not check its key after waiting, so it misses the withdrawal of
+// an adopted key. Use a new lease for such retries.
 //
 // Errors have etcd's texts. A missing lease has the code NotFound, as in the KV service; etcd's
 // services return Unknown.

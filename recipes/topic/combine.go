@@ -215,9 +215,6 @@ func (t *Topic) write(group []*call) {
 // newEntry returns the entry that publishes the messages of a group.
 func (t *Topic) newEntry(group []*call) entry {
 	e := entry{Version: entryVersion, MaxCount: t.maxCount, MaxBytes: t.maxBytes, direct: !group[0].fitsInbox()}
-	if e.MaxBytes > 0 {
-		e.Version = sizedEntryVersion
-	}
 	for _, c := range group {
 		for _, v := range c.values {
 			if len(group) > 1 {

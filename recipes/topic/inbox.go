@@ -52,8 +52,7 @@ const (
 // Versions of the entry format.
 const (
 	entryVersion = 1
-	// sizedEntryVersion has the same fields, and is for entries with a size limit. Releases up to
-	// 0.7.0 would trim too much for such an entry. They skip this version.
+	// sizedEntryVersion has the same fields. Publishers of 0.9.0 store it for a size limit.
 	sizedEntryVersion = 2
 )
 

@@ -30,7 +30,7 @@ type publishers struct {
 // begin starts a call, whose messages have the values "CALL/INDEX".
 func (p *publishers) begin(h *modeltest.History, program, messages int) {
 	ctx := p.Context()
-	if program == 0 { // it uses only the inbox, like release 0.8.0
+	if program == 0 { // it uses only the inbox, as it does with etcd
 		ctx = metadata.AppendToOutgoingContext(ctx, "k", "v")
 	}
 	var values []string

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
 )
@@ -21,51 +22,19 @@ type limits struct {
 	age          time.Duration
 }
 
-// publishAsReleased publishes to the topic "t" as releases up to 0.7.0 do. They record at most one
-// mark for a batch, and drop all marks if they have no size limit.
-func publishAsReleased(ctx context.Context, c *sdk.Client, l limits, values [][]byte) error {
-	type mark struct{ Seq, Bytes int64 }
-	var end struct {
-		Seq, Bytes, Cut int64
-		Marks           []mark
-	}
+// dropMarks removes the marks from the tail of the topic "t".
+func dropMarks(ctx context.Context, c *sdk.Client) error {
 	r, err := c.Get(ctx, "t/tail")
-	if kv, ok := r.First(); ok {
-		err = json.Unmarshal(kv.Value, &end)
-	}
-	if err != nil {
+	kv, ok := r.First()
+	if !ok {
 		return err
 	}
 
-	var ops []sdk.Op
-	first := mark{end.Seq + 1, end.Bytes}
-	for _, v := range values {
-		end.Seq, end.Bytes = end.Seq+1, end.Bytes+int64(len(v))
-		ops = append(ops, sdk.OpPut(logKey(end.Seq)+"-00000000", v))
-	}
-	if l.count > 0 {
-		end.Cut = max(end.Cut, end.Seq-l.count+1)
-	}
-	marks := end.Marks
-	end.Marks = nil
-	if l.bytes > 0 {
-		last := len(marks) - 1
-		if last < 0 || first.Bytes-marks[last].Bytes >= l.bytes/8 || end.Bytes-marks[last].Bytes > l.bytes {
-			marks = append(marks, first)
-		}
-		for len(marks) > 1 && end.Bytes-marks[0].Bytes > l.bytes {
-			marks = marks[1:]
-		}
-		end.Cut, end.Marks = max(end.Cut, marks[0].Seq), marks
-	}
-	end.Cut = min(max(end.Cut, 1), first.Seq)
-
-	record, err := json.Marshal(end)
-	if err != nil {
+	var tail struct{ Seq, Bytes, Cut int64 }
+	if err := json.Unmarshal(kv.Value, &tail); err != nil {
 		return err
 	}
-	ops = append(ops, sdk.OpPut("t/tail", record), sdk.OpDelete("t/log/", sdk.WithRange(logKey(end.Cut))))
-	_, err = c.Txn(ctx, sdk.Txn{Then: ops})
+	_, err = c.Put(ctx, kv.Key, must.Get(json.Marshal(tail)))
 	return err
 }
 
@@ -151,9 +120,9 @@ func (p *publisher) step(r *rig, h *modeltest.History, s modeltest.Step) error {
 	case 7:
 		h.Logf("the topic is deleted")
 		r.remove("t/")
-	case 8, 9, 10, 11:
-		h.Logf("0.7.0 publishes %d with %+v", len(values), p.limits)
-		return publishAsReleased(r.Context(), r.store, p.limits, values)
+	case 8:
+		h.Logf("the tail is as an early release stored it")
+		return dropMarks(r.Context(), r.store)
 	default:
 		h.Logf("publish %d with %+v", len(values), p.limits)
 		return p.publish(r, values)

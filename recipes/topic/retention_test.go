@@ -1,7 +1,6 @@
 package topic_test
 
 import (
-	"encoding/json"
 	"fmt"
 	"math"
 	"slices"
@@ -137,16 +136,6 @@ func TestASizeLimitRarelyReadsMessages(t *testing.T) {
 		}
 		r.equal(r.Count("Range"), 0)
 	}, limit)
-	run(t, "beside an old publisher without a limit", func(r *rig) {
-		for range 100 {
-			publish(r.T, r.mine, "0123456789")
-			r.is(publishAsReleased(r.Context(), r.store, limits{}, [][]byte{[]byte("0123456789")}), nil)
-		}
-		r.retains(70, 81)
-		if n := r.Count("Range"); n > 20 {
-			r.Errorf("100 publications took %d reads", n)
-		}
-	}, limit)
 	run(t, "a conflict does not repeat the reads", func(r *rig) {
 		r.fill(300)
 		r.At("put t/tail", recipetest.Pass, recipetest.Before(func() {
@@ -157,20 +146,6 @@ func TestASizeLimitRarelyReadsMessages(t *testing.T) {
 		r.equal(r.Count("Range"), 0)
 		r.retains(70, 80)
 	}, limit)
-}
-
-func TestOldPublishersCannotApplyTheSizeLimitOfAnInboxEntry(t *testing.T) {
-	run(t, "they skip all versions but 1", func(r *rig) {
-		r.abandon("unreadable")
-		r.At(sequencing, recipetest.Before(func() {
-			for _, kv := range r.list("t/inbox/")[1:] {
-				var e struct{ Version int }
-				r.is(json.Unmarshal(kv.Value, &e), nil)
-				r.equal(e.Version, 2)
-			}
-		}))
-		publish(r.T, r.mine, "a")
-	}, topic.WithMaxBytes(800))
 }
 
 func TestAHugeAgeKeepsMessages(t *testing.T) {

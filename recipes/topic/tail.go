@@ -20,7 +20,7 @@ type tail struct {
 	Cut int64 `json:"cut"`
 	// Marks records the offsets of some messages, in order, so that the topic can be trimmed by
 	// size without reading the messages. Each publisher spaces them for its own limit. One without
-	// a size limit adds none, and up to release 0.7.0 it drops them all.
+	// a size limit adds none.
 	Marks []mark `json:"marks,omitempty"`
 }
 

@@ -100,8 +100,7 @@ func accountedFor(s Status, o *configrecord.Offer) int {
 }
 
 // takeOver replaces the readers that have exited during their programs' trials. It returns false if
-// the stage can go on, which includes that an earlier client is the replacement: that cannot be
-// admitted out of turn, so the next rank takes over in a later stage.
+// the stage can go on.
 func (p *planner) takeOver(s Status, o configrecord.Offer, now time.Time) (action, bool) {
 	vacant := slices.DeleteFunc(withExits(&o, 1), func(program string) bool { return runs(s.admitted(), program) })
 	if next := successors(s, o, vacant); len(next) > 0 {
@@ -145,7 +144,7 @@ func successors(s Status, o configrecord.Offer, programs []string) []Reader {
 
 // canSucceed reports whether r may be admitted out of turn.
 func canSucceed(o *configrecord.Offer, r Reader) bool {
-	return r.Successor && r.Rank > o.ID && !o.Admits(r.Rank) && isUntried(o, r.Program)
+	return r.Rank > o.ID && !o.Admits(r.Rank) && isUntried(o, r.Program)
 }
 
 func isSuccessor(o *configrecord.Offer, r Reader) bool { return slices.Contains(o.Successors, r.Rank) }

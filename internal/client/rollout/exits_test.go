@@ -21,7 +21,7 @@ func (s *scene) living(program string) []*modelReader {
 
 func (s *scene) start(program string) *modelReader {
 	r := s.join(false)
-	r.program, r.old, r.inTurn = program, false, false
+	r.program, r.hidesExit = program, false
 	return r
 }
 
@@ -91,15 +91,6 @@ func TestExitsAndJoinersFollowTheRule(t *testing.T) {
 		"the value ends its supervised reader": {
 			programs: "a a a", play: func(s *scene) { s.after(1, s.restart) }, failure: third + "a", spared: 2,
 		},
-		"the value ends an earlier client": {
-			programs: "0.8.0 0.8.0 0.8.0", play: func(s *scene) { s.after(1, s.exit) }, failure: noCopy, spared: 2,
-		},
-		"an earlier client is replaced": {programs: "0.8.0 0.8.0", play: func(s *scene) {
-			if s.second == 10 {
-				s.exit(s.readers[0])
-				s.start("0.8.0").inTurn = true
-			}
-		}},
 		"twelve workers are recycled": {
 			programs: strings.Repeat("a ", 12), service: true, play: func(s *scene) { s.every(5, "a") },
 		},

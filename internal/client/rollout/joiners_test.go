@@ -46,16 +46,6 @@ func TestJoinersShareOneLastPause(t *testing.T) {
 			worker: true, then: func(w *world, _ []*modelReader) { lose(w, w.readers[0]); resume(w, true) },
 			failure: "a reader stopped",
 		},
-		"one is lost after 0.7.0 has dropped the scope": {
-			worker: true, failure: "a reader stopped",
-			then: func(w *world, jobs []*modelReader) {
-				o := *w.view().Offer
-				o.Scope, o.Exits = nil, nil
-				w.put(modelOffer, o.Encode())
-				lose(w, jobs[0])
-				resume(w, true)
-			},
-		},
 	} {
 		w := worldOf("web")
 		resume(w, true)

@@ -53,9 +53,8 @@ type exit struct {
 type modelReader struct {
 	record, program string
 	picky, dead     bool
-	// old is true of a reader of release 0.7.0, which leaves no final report. Neither that nor one of
-	// 0.8.0, which is inTurn, knows successors.
-	old, inTurn, mayExit, exited bool
+	// hidesExit is true of a reader that leaves no final report, as in Go.
+	hidesExit, mayExit, exited bool
 
 	selector configrecord.Selector
 	report   configrecord.Report
@@ -217,7 +216,7 @@ func (w *world) join(picky bool) *modelReader {
 	n := len(w.readers)
 	r := &modelReader{
 		record: fmt.Sprint(configrecord.ReportPrefix(modelKey), n), picky: picky,
-		program: []string{"shop", "shop", "cart", "cart"}[n%4], old: n%5 == 3, inTurn: n%7 == 6,
+		program: []string{"shop", "shop", "cart", "cart"}[n%4], hidesExit: n%5 == 3,
 	}
 	w.Logf("%s starts", r.record)
 	w.readers = append(w.readers, r)
@@ -256,7 +255,7 @@ func (w *world) exit(r *modelReader) {
 		w.stayed[[2]string{r.program, r.data}] = true
 	}
 	kv, ok := w.keys[r.record]
-	if !ok || r.old || !r.mayExit {
+	if !ok || r.hidesExit || !r.mayExit {
 		w.expire(r)
 		return
 	}
@@ -325,12 +324,7 @@ func (w *world) runReader(r *modelReader) {
 
 	view, previous := w.view(), w.keys[r.record]
 	view.Rank, r.lastRead = previous.CreateRevision, w.now
-	knowsSuccessors := !r.old && !r.inTurn
-	if view.Offer != nil && !knowsSuccessors {
-		view.Offer.Successors = nil
-	}
 	r.report = r.selector.Select(view, func(v configrecord.Value) error { return w.apply(r, v) })
-	r.report.Successor = knowsSuccessors
 	r.report.Program, r.mayExit = r.program, r.report.Step != 0 && view.Offer.Exits != nil
 	if r.lastRead.Sub(r.since) >= modelPause {
 		w.stayed[[2]string{r.program, r.data}] = true
@@ -478,7 +472,7 @@ func (w *world) checkStep(p *modelPublisher, o *configrecord.Offer, a action) {
 		if rank == 0 || !a.offer.Admits(rank) || r.exited || w.bystander(o, r) {
 			continue
 		}
-		if slices.Contains(a.offer.Successors, rank) && (r.old || r.inTurn || rank < o.ID) {
+		if slices.Contains(a.offer.Successors, rank) && rank < o.ID {
 			w.failf("%s cannot be a successor", r.record)
 		}
 		copies[r.program]++

@@ -13,8 +13,7 @@ func stageSize(readers []Reader) int { return max(1, (len(readers)+3)/4) }
 // second copy of a program that has no admitted reader, so that a bad value cannot take it down.
 //
 // Readers that joined after the offer get no stage, so that the rollout ends. The exception is one
-// copy of an untried program that has no others left. If that is an earlier client, all lower ranks
-// come first.
+// copy of an untried program that has no others left.
 func nextStage(s Status, o configrecord.Offer) []Reader {
 	admitted, waiting := s.admitted(), s.Readers[len(s.upTo(o.Admit)):]
 	staying := make(map[string]bool)
@@ -32,7 +31,7 @@ func nextStage(s Status, o configrecord.Offer) []Reader {
 		if isNew && seen[r.Program] {
 			size = min(size, i)
 		}
-		if r.Rank <= o.ID || (isNew && !seen[r.Program] && !r.Successor && isUntried(&o, r.Program)) {
+		if r.Rank <= o.ID {
 			eligible = i + 1
 		}
 		seen[r.Program] = true

@@ -15,7 +15,7 @@ func worldOf(programs string) *world {
 	w := newWorld(new(modeltest.History), make(map[string]int))
 	for program := range strings.FieldsSeq(programs) {
 		r := w.join(false)
-		r.program, r.old, r.inTurn = program, program == "old", program == "0.8.0"
+		r.program, r.hidesExit = program, program == "go"
 	}
 	w.runReaders()
 	return w
@@ -53,7 +53,7 @@ func TestStagesFollowProgramsAndExits(t *testing.T) {
 	}{
 		"a late program":     {programs: "a a a a a a a a a a b b", stages: "[1 3 3 3 1 1]"},
 		"no flag":            {programs: "a a", exiting: []int{0}, stages: "[1]", failure: "stopped"},
-		"a 0.7.0 reader":     {programs: "old old", allow: true, exiting: []int{0}, stages: "[1]", failure: "stopped"},
+		"a Go reader":        {programs: "go go", allow: true, exiting: []int{0}, stages: "[1]", failure: "stopped"},
 		"two exits":          {programs: "a a", allow: true, replaced: true, exiting: []int{0, 2}, stages: "[1 1 1 1]"},
 		"exits after a stay": {programs: "a a a a b", allow: true, exiting: []int{1, 2, 3}, stages: "[1 2 1 1]"},
 		"no reader stays": {
@@ -74,7 +74,7 @@ func TestStagesFollowProgramsAndExits(t *testing.T) {
 				w.exit(r)
 				if c.replaced {
 					next := w.join(false)
-					next.program, next.old = r.program, false
+					next.program, next.hidesExit = r.program, false
 				}
 			}
 		})
@@ -111,7 +111,7 @@ func TestChecksSeeJoinersAndTheRolloutEnds(t *testing.T) {
 				if second >= 35 && (second-35)%c.every == 0 {
 					for range c.workers {
 						w.recycle(0)
-						w.readers[len(w.readers)-1].old = false
+						w.readers[len(w.readers)-1].hidesExit = false
 					}
 				}
 				w.runReaders()
@@ -152,7 +152,7 @@ func TestTheFirstStageHasOneSuccessor(t *testing.T) {
 	w.runPublisher(0)
 	w.recycle(0)
 	w.recycle(0)
-	w.readers[3].old = false
+	w.readers[3].hidesExit = false
 	w.runReaders()
 	if stages := w.publish(func(*modelReader) {}); fmt.Sprint(stages) != "[1 1]" || w.err != nil {
 		t.Errorf("got the stages %v and the error %v, want [1 1] and none", stages, w.err)

@@ -74,9 +74,9 @@ type Offer struct {
 	// Admit is the highest rank that uses the value, and Ask the highest that must answer.
 	Admit int64 `json:"admit"`
 	Ask   int64 `json:"ask"`
-	// Successors lists the ranks of readers that try the value out of turn, in place of older copies
-	// of their programs. One counts in Admitted only once it has exited normally and left the list, so
-	// that a publisher that does not know the list can resume.
+	// Successors lists the ranks of readers that try the value out of turn, in place of older
+	// copies of their programs. One counts in Admitted only once it has exited normally and left
+	// the list.
 	Successors []int64 `json:"successors,omitempty"`
 	// Failure, if set, is the reason why the offer is being withdrawn.
 	Failure string `json:"failure,omitempty"`
@@ -107,10 +107,10 @@ func (o *Offer) Admits(rank int64) bool {
 
 // A Scope makes bystanders of the readers that joined after an offer. They may refuse it or leave.
 type Scope struct {
-	// Programs lists the programs whose readers are not bystanders. Only release 0.8.0 lists any.
+	// Programs lists the programs whose readers are not bystanders. Only an offer that release
+	// 0.8.0 stored lists any.
 	Programs []string `json:"programs"`
-	// Bystanders is how many of [Offer.Admitted] were bystanders. A publisher that does not know the
-	// scope sees their leaving as a loss.
+	// Bystanders is how many of [Offer.Admitted] were bystanders.
 	Bystanders int `json:"bystanders,omitempty"`
 }
 
@@ -167,7 +167,7 @@ type Report struct {
 	Error   string `json:"error,omitempty"`
 	// Wait is how many seconds the reader may deliberately delay a stored value.
 	Wait int32 `json:"wait,omitempty"`
-	// Successor is true if the reader follows [Offer.Successors].
+	// Successor is always true. Publishers of 0.9.0 admit no other reader out of turn.
 	Successor bool `json:"successor,omitempty"`
 	// Exited marks the final report of a reader that has exited normally.
 	Exited bool `json:"exited,omitempty"`

@@ -32,7 +32,7 @@ import (
 // KEY", "Watch KEY" or "LeaseGrant".
 type Wire struct {
 	member *grpc.ClientConn
-	// NoHistory makes the member report no history ID, as earlier releases do.
+	// NoHistory makes the member report no history ID, as etcd does.
 	NoHistory atomic.Bool
 
 	mu struct {

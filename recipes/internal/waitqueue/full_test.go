@@ -23,13 +23,13 @@ func fillStore(t *testing.T, m *membertest.Member) {
 }
 
 func TestAWaiterGetsItsTurnInAFullStore(t *testing.T) {
-	for _, event := range []string{"parked", "remote", "large value", "parking refused", "response lost", "earlier release"} {
+	for _, event := range []string{"parked", "remote", "large value", "parking refused", "response lost", "etcd"} {
 		t.Run(event, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := membertest.Open(t)
 				direct := m.Client(t)
 				c, wire := recipetest.Wired(t, m.Dial)
-				wire.NoHistory.Store(event == "earlier release")
+				wire.NoHistory.Store(event == "etcd")
 				holder := must.Have(waitqueue.Enter(t.Context(), waitqueue.Config{
 					Session: longSession(t, direct), Prefix: "job/",
 				}))(t)
@@ -44,7 +44,7 @@ func TestAWaiterGetsItsTurnInAFullStore(t *testing.T) {
 				}
 				call := enterLater(ctx, cfg)
 				<-time.After(time.Minute)
-				if leases := must.Have(direct.Leases(ctx))(t); event == "earlier release" && len(leases) != 2 {
+				if leases := must.Have(direct.Leases(ctx))(t); event == "etcd" && len(leases) != 2 {
 					t.Errorf("got leases %x; want no short lease", leases)
 				}
 				fillStore(t, m)

@@ -20,8 +20,8 @@ import (
 // marks.
 const sweepRetry = time.Minute
 
-// laneFlag starts the name of a mark whose key is in slashLane. The key alone does not show that its
-// queue is NAME/ and not NAME//. Earlier releases ignore the flag, and so delete fewer keys.
+// laneFlag starts the name of a mark whose key is in slashLane. The key alone does not show that
+// its queue is NAME/ and not NAME//.
 const laneFlag = "+"
 
 // sweepers maps the client of each running [SweepFor] to its *sweeper.
@@ -167,7 +167,7 @@ func (p *Waiter) mark(ctx context.Context) (*shortLease, error) {
 	}
 	if user != "" {
 		if c.History() == "" {
-			// Write no mark, because members of earlier releases would let any user forge one.
+			// Write no mark, because without a history ID it cannot be signed.
 			return nil, nil
 		}
 		own = s.users.As(own, user) //nolint:contextcheck // the mark's lease outlives the call

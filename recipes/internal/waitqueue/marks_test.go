@@ -82,7 +82,8 @@ func TestAMarkFromAnotherHistoryIsIgnored(t *testing.T) {
 }
 
 func TestAnAbandonedKeyIsSweptOnlyIfItWaitsInItsOwnQueue(t *testing.T) {
-	// Both keys are under job//. Release 0.7.0 gives the second to the name "job//", where it is held.
+	// Both keys are under job//. The HTTP API gives the second to the name "job//", where it is
+	// held.
 	for _, tc := range []struct {
 		prefix, lane string
 		want         int64

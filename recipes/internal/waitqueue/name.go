@@ -12,9 +12,9 @@ const slashLane = "/"
 
 // Locate returns Config.Prefix and Config.Lane for the named lock or election.
 //
-// Given the name "a/", etcd's clients write and wait under "a//". The HTTP API and releases up to
-// 0.7.0 do both under "a/". A waiter that writes under "a//" and waits on "a/" sees all of them,
-// and all of them see it.
+// Given the name "a/", etcd's clients write and wait under "a//". The HTTP API does both under
+// "a/". A waiter that writes under "a//" and waits on "a/" sees all of them, and all of them see
+// it.
 func Locate(name string) (prefix, lane string) {
 	if strings.HasSuffix(name, "/") {
 		return name, slashLane
@@ -23,8 +23,8 @@ func Locate(name string) (prefix, lane string) {
 }
 
 // sharedKeys returns the key that a call creates if Config.Shared is set, and its twin. An earlier
-// call on the lease has created the twin if it went to an older member or spelled the name the other
-// way. The call must adopt the twin, or it would wait for itself.
+// call on the lease has created the twin if it spelled the name the other way. The call must adopt
+// the twin, or it would wait for itself.
 func (c Config) sharedKeys() (key, twin string) {
 	other := slashLane
 	if c.Lane == slashLane {

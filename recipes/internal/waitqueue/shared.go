@@ -10,9 +10,8 @@ import (
 )
 
 // Other calls on the same lease may adopt a shared key, that is, use it as their own. etcd's mutex
-// and earlier Muster releases adopt a key without writing to it, so adoption cannot be detected.
-// The only way to be sure that nobody holds the lock through this key is to find an older key ahead
-// of it in the queue.
+// adopts a key without writing to it, so adoption cannot be detected. The only way to be sure that
+// nobody holds the lock through this key is to find an older key ahead of it in the queue.
 //
 // While a key waits in the queue, its version tracks how many calls share it. Each call that finds
 // the key already there rewrites it, which increments the version. A call that gives up rewrites

@@ -77,7 +77,7 @@ func TestACallGetsASharedKeyAfterAnotherGaveUp(t *testing.T) {
 }
 
 func TestALateWithdrawalSparesAnAdoptedKey(t *testing.T) {
-	// Older members and etcd's clients adopt the key without writing anything.
+	// etcd's clients adopt the key without writing anything.
 	for _, rewrites := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			m := membertest.Open(t)

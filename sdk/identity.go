@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -29,7 +28,7 @@ var ErrOtherCluster = binding.ErrOtherCluster
 // History returns the history ID of the client's cluster, or "" while it is unknown. The ID changes
 // with each restore, recovery or new bootstrap, after which earlier revisions and lease IDs are
 // meaningless. A program that stores a revision should store the ID with it, and later compare the
-// stored ID with the current one. etcd and older members report no history ID.
+// stored ID with the current one. etcd reports no history ID.
 func (c *Client) History() string { return c.conn.binding.Current().ID }
 
 // historyContext returns a context that ends when the client adopts another cluster.
@@ -253,11 +252,6 @@ func probe(ctx context.Context, cc grpc.ClientConnInterface, token string) (prob
 	return answer(r, false), err
 }
 
-const (
-	unknownMethod  = "/etcdserverpb.Maintenance/Unknown"
-	agentRejection = "muster: the agent does not serve "
-)
-
 // awaitHistory fills in the history ID if a probe's answer lacks one. It gets the ID from the
 // AuthStatus RPC, because a member catches up with its leader before answering AuthStatus, but not
 // before answering Status.
@@ -270,17 +264,7 @@ func (m *member) awaitHistory(ctx context.Context, token string, a binding.Answe
 		_, err = auth.AuthStatus(withToken(ctx, token), &pb.AuthStatusRequest{}, grpc.Header(&header))
 	}
 	a.History = historyIn(header)
-	if err != nil || a.History.Known() {
-		return a
-	}
-	// Find out whether the endpoint is an agent of an earlier release. Such an agent relays
-	// responses unchanged but drops the history ID. The only way to tell it from a member is the
-	// error that it returns for an unknown method.
-	err = m.cc.Invoke(ctx, unknownMethod, &pb.StatusRequest{}, &pb.StatusResponse{})
-	if s := status.Convert(err); s.Code() == codes.Unimplemented {
-		a.Proxy = strings.HasPrefix(s.Message(), agentRejection)
-		a.NoHistory = !a.Proxy
-	}
+	a.NoHistory = err == nil && !a.History.Known()
 	return a
 }
 

@@ -10,9 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/musterhq/muster/internal/identity/binding"
@@ -28,7 +26,6 @@ type reportingMember struct {
 	pb.UnimplementedAuthServer
 	pb.UnimplementedKVServer
 	applied, caughtUp string
-	agent             bool // reject unknown methods as an agent does
 }
 
 func reportHistory(ctx context.Context, history string) (*pb.ResponseHeader, error) {
@@ -53,7 +50,6 @@ func (m *reportingMember) Put(ctx context.Context, _ *pb.PutRequest) (*pb.PutRes
 func TestMissingHistoryCountsOnlyAfterCatchUp(t *testing.T) {
 	id := historyid.ID{Lineage: 1, History: 1}.String()
 	t.Run("member", func(t *testing.T) { testLostHistory(t, binding.Strict, &reportingMember{}, id, "") })
-	t.Run("earlier agent", func(t *testing.T) { testLostHistory(t, binding.Strict, &reportingMember{agent: true}, id, id) })
 	t.Run("plain client", func(t *testing.T) { testLostHistory(t, binding.Default, &reportingMember{}, id, id) })
 }
 
@@ -74,13 +70,7 @@ func testLostHistory(t *testing.T, policy binding.Policy, last *reportingMember,
 		}
 		defer c.Close()
 		for _, m := range []*reportingMember{{applied: id, caughtUp: id}, {caughtUp: id}, last} {
-			var opts []grpc.ServerOption
-			if m.agent {
-				opts = append(opts, grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error {
-					return status.Error(codes.Unimplemented, "muster: the agent does not serve this method")
-				}))
-			}
-			s := grpc.NewServer(opts...)
+			s := grpc.NewServer()
 			pb.RegisterMaintenanceServer(s, m)
 			pb.RegisterAuthServer(s, m)
 			pb.RegisterKVServer(s, m)

@@ -215,9 +215,9 @@ func (w *watcher) run(ctx context.Context, f *failover) (err error) {
 	if w.req.progressOn != nil {
 		asking.Go(func() { onRequest(ctx, w.req.progressOn, func() { send(progressRequest()) }) })
 	}
-	// etcd and older members ignore progress requests until they reach the watch's start revision.
-	// Until then the watchdog also sends a deliberately invalid request. The member rejects that
-	// request, which shows that it is alive.
+	// etcd ignores progress requests until it reaches the watch's start revision. Until then the
+	// watchdog also sends a deliberately invalid request. The member rejects that request, which
+	// shows that it is alive.
 	start, created := w.next, false
 	var beforeStart atomic.Bool
 	dog := newWatchdog(func() {

@@ -29,9 +29,9 @@ const (
 // releaseDelay is the time that a backup runner gets to read an overlong log before it is released early.
 const releaseDelay = 30 * time.Second
 
-// hasLogGrown reports whether the log has grown by an interval since the newest checkpoint, or by two
-// since the older one. The latter follows a late checkpoint, and matters because releases up to 0.6.0
-// load both parts.
+// hasLogGrown reports whether the log has grown by an interval since the newest checkpoint, or by
+// two since the older one. The latter follows a late checkpoint, and bounds the log on disk, which
+// is kept back to the older checkpoint.
 func (n *Node) hasLogGrown(v *machine.View) bool {
 	interval := cmp.Or(n.cfg.CheckpointBytes, max(n.cfg.logMemory(), v.Used/4))
 	grown := n.logBytes.Load()

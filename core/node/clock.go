@@ -15,7 +15,7 @@ import (
 // origin. It therefore stays true when the local clock is set, and while that voter is down.
 
 const (
-	// clockQuestion asks for a member's clock. Releases up to 0.6.0 send an empty answer.
+	// clockQuestion asks for a member's clock.
 	clockQuestion = "clock/1"
 	clockInterval = 30 * time.Second
 	// clockTimeout bounds the error of a reading, and is also the delay after a failed one.

@@ -40,8 +40,7 @@ func (n *Node) describeContacts(ctx context.Context) (join.Info, error) {
 }
 
 // checkDead returns nil if the member old may be replaced by a joiner of the same name: it does not
-// respond to this member, and the leader has not heard from it for some time. A leader of an
-// earlier release does not report that, so then only the first condition applies.
+// respond to this member, and the leader has not heard from it for some time.
 //
 // The removal of such a member costs no quorum, because the member does not contribute to one.
 func (n *Node) checkDead(ctx context.Context, old membership.Member) error {

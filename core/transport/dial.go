@@ -89,8 +89,7 @@ func FetchInfo(ctx context.Context, raw string, dial func(context.Context, strin
 }
 
 // RequestJoin sends a join request to the member at the peer URL raw, and returns the result of
-// that member's Handler.Admit. The urls argument lists the peer URLs of the joining member. Members
-// that run an older release reject the connection.
+// that member's Handler.Admit. The urls argument lists the peer URLs of the joining member.
 func RequestJoin(ctx context.Context, raw string, urls []string, request []byte, dial func(context.Context, string) (net.Conn, error)) ([]byte, error) {
 	if dial == nil {
 		dial = DialURL

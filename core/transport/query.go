@@ -6,37 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"strings"
 )
 
-const (
-	maxQuerySize = 1 << 20
-	// unknownKind starts the error text that every release sends for an unknown kind of connection.
-	// Peers match the text, so it must not change.
-	unknownKind = "unknown connection kind"
-)
-
-// ErrNoQueries means that the peer runs a release without Query.
-var ErrNoQueries = errors.New("the peer's release does not support queries")
+const maxQuerySize = 1 << 20
 
 // Query sends a request to a peer and returns the response of that peer's Config.Answer function.
 // It uses a separate connection, so that it never delays raft messages.
 func (t *Transport) Query(ctx context.Context, to uint64, question []byte) ([]byte, error) {
 	p := t.peer(to)
-	since := t.ActiveSince(to)
-	if p == nil || since.IsZero() {
+	if p == nil || t.ActiveSince(to).IsZero() {
 		return nil, errors.New("not connected")
 	}
-	// An older release logs every query that it rejects, so do not query that peer again until it
-	// has reconnected.
-	if at, _ := t.noQueries.Load(to); at == since.UnixNano() {
-		return nil, ErrNoQueries
-	}
 	conn, err := t.dial(ctx, p.urls(), p.hello(queryConn))
-	if errors.Is(err, ErrRefused) && strings.Contains(err.Error(), unknownKind) {
-		t.noQueries.Store(to, since.UnixNano())
-		return nil, ErrNoQueries
-	}
 	if err != nil {
 		return nil, err
 	}

@@ -16,7 +16,7 @@ const TimerNonce = "-0000000000000000"
 
 // OverrunNonce is appended to the key of a lock's holder, to name a marker on the same lease. The
 // marker says that the holder is a job of "ctl lock --min-hold" that has outlasted that time. To
-// clients and earlier releases, it is a waiter that leaves with the holder's lease.
+// clients, it is a waiter that leaves with the holder's lease.
 const OverrunNonce = "-ffffffffffffffff"
 
 // WaiterLease returns the lease ID contained in the name of a waiter's key, which has the form

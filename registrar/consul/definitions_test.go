@@ -30,7 +30,7 @@ func TestAnyAddressIsReturnedAsGiven(t *testing.T) {
 			r.do("GET agent/service/own").is(200, append(shown, `"Datacenter":"dc1"`)...)
 			for _, service := range []string{"own", "external"} {
 				r.do("GET health/service/"+service+"?passing").is(200, shown...)
-				// Release 0.4.0 would put the instance into DNS if it knew the state, and rewrites "consul".
+				// These names are part of the stored format.
 				in := r.stored(service)
 				if unlisted := in.Worker && in.Addr == "" && strings.Contains(string(in.Encode()), `"state":"UNLISTED_UP"`) && !strings.Contains(string(in.Encode()), `"consul":`); unlisted != (host == "") || !unlisted && in.Endpoints[0].Addr != host {
 					r.Errorf("%s is stored as %s; want the host %q", address, in.Encode(), host)

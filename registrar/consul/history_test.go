@@ -111,7 +111,7 @@ func TestNumberingOffsetsOnlyRevisionsThatMayRepeat(t *testing.T) {
 	}{
 		{"", 5, 0},
 		{id(1, 1), 10, 0},    // an upgraded member reports a history ID
-		{"", 10, 0},          // an older member reports no history ID
+		{"", 10, 0},          // etcd reports no history ID
 		{id(1, 2), 100, 0},   // a restore that continues at a higher revision
 		{id(1, 3), 100, 100}, // a restore that repeats a revision
 		{id(1, 3), 110, 100}, // the same history ID

@@ -198,7 +198,7 @@ func (a *API) localMaintenance(ctx context.Context) (reason string, ok bool) {
 	if h, _ := snap.Host(node); consulnode.Details(h).Maintenance != nil {
 		return *consulnode.Details(h).Maintenance, true
 	}
-	// The node may have no record, or a member of an earlier release may have sent it.
+	// The node may have no record.
 	instances := consulnode.Instances(snap, node)
 	if k := slices.IndexFunc(instances, func(i *catalog.InstanceView) bool { _, ok := consulview.MaintenanceOf(i); return ok }); k >= 0 {
 		return consulview.MaintenanceOf(instances[k])

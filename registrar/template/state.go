@@ -54,7 +54,6 @@ type record struct {
 	// LostOwner is set while the file has an owner or group that locks out its former reader.
 	LostOwner *ownerChange `json:"lost_owner,omitempty"`
 	// Committed is set only while the file may hold an offer, because it can contain secrets.
-	// Earlier releases ignore it and drop it when they save, so it cannot return outdated.
 	Committed *committedFile `json:"committed,omitempty"`
 }
 

@@ -1010,8 +1010,6 @@ async function* readEvents(response, setLimit) {
 /** Reports whether a failed write certainly had no effect. @param {MusterError} error */
 function wasRefused(error) {
   if (!error.status) return unsent.has(error) || !error.transient // the latter is a certificate error
-  // Older servers may say so with the status of a later attempt.
-  if (error.message.includes('write is unknown')) return false
   // A proxy may send 503 after it has passed the request on.
   return error.status < 500 || ([503, 507].includes(error.status) && error.message.startsWith('{"error"'))
 }

@@ -1179,8 +1179,6 @@ def _was_refused(error: Error) -> bool:
     """Reports whether a failed write certainly had no effect."""
     if not error.status:
         return error._unsent or not error.transient  # the latter is a certificate error
-    if "write is unknown" in str(error):  # older servers may say so with the status of a later attempt
-        return False
     # A proxy may send 503 after it has passed the request on.
     return error.status < 500 or (error.status in (503, 507) and str(error).startswith('{"error"'))
 

@@ -84,7 +84,7 @@ func newHostWriter(client *sdk.Client, log *slog.Logger, node string, ttl time.D
 }
 
 // status reports a refused write in the summary and not as a problem. The agent works without its
-// record, and an upgrade must not raise alerts merely because the agent's role predates records.
+// record, and a role that an earlier release stored may not cover it.
 func (w *hostWriter) status() partStatus {
 	s := partStatus{Name: hostPartName, Summary: *w.note.Load()}
 	if problem := w.clone.Load(); problem != nil {

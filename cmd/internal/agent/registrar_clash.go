@@ -123,8 +123,8 @@ func (d *clashDetector) nodeRecords(
 	return slices.Collect(maps.Values(found)), err
 }
 
-// scan reads the node's instances. It reads the whole registry only from members that are too old
-// to select them.
+// scan reads the node's instances. It reads the whole registry only from etcd, which is unable to
+// select them.
 func (d *clashDetector) scan(ctx context.Context, node string, own int64) ([]registry.Record, error) {
 	c, err := catalog.Open(ctx, catalog.Config{Client: d.client, Follow: catalog.FollowUsed, NoStaleStart: true})
 	if err != nil {

@@ -52,15 +52,12 @@ func (a *API) events(ctx context.Context, q *query) (any, error) {
 	var parts []history.Part
 	replies, missing := a.queryAll(ctx, v.Members, peerQuery{History: &wanted})
 	for i, r := range replies {
-		name := explain.MemberName(v.Members, v.Members[i].ID)
-		switch {
-		case r.History != nil:
-			parts = append(parts, *r.History)
-			for _, g := range r.History.Gaps {
-				missing = append(missing, describeGap(name, g))
-			}
-		case r.err == nil:
-			missing = append(missing, phrase.New("missing.old", "member", name))
+		if r.History == nil {
+			continue
+		}
+		parts = append(parts, *r.History)
+		for _, g := range r.History.Gaps {
+			missing = append(missing, describeGap(explain.MemberName(v.Members, v.Members[i].ID), g))
 		}
 	}
 

@@ -156,22 +156,12 @@ func (a *API) locate(ctx context.Context, r *reader, at moment.Moment, now time.
 		}
 	}
 	var places []journal.Place
-	outdated := false
 	for _, reply := range replies {
 		if reply.Place != nil {
 			places = append(places, *reply.Place)
-		} else if reply.Rev != 0 {
-			places, outdated = append(places, journal.Place{Rev: reply.Rev}), true
 		}
 	}
-	p := mergePlaces(places, r.NewestRev)
-	if outdated && !settled(p, r.NewestRev) {
-		// A member of an earlier release reports no Next.
-		if w := a.readJournals(ctx, r, []int64{p.Rev + 1}).Writer(p.Rev + 1); w != nil && w.Time.After(t) {
-			p.Next = p.Rev + 1
-		}
-	}
-	p, err := allowForWrongClocks(p, t, replies)
+	p, err := allowForWrongClocks(mergePlaces(places, r.NewestRev), t, replies)
 	return p, silent, err
 }
 

@@ -89,7 +89,7 @@ func (r *reader) orphanSpans(queue, kind string) (spans []interval.Range) {
 
 // isLastAttempt reports whether a claimed item has used all its attempts. The key argument is the
 // claim's key without the "held/" prefix. The limit on attempts is read from the name of the
-// consumer's lease marker. Markers written by earlier releases do not include a limit. An item that
+// consumer's lease marker. Markers that early releases stored do not include a limit. An item that
 // was only offered to the consumer has not used an attempt.
 func isLastAttempt(key string, claim mvcc.Record) bool {
 	mark, item, _ := strings.Cut(strings.TrimPrefix(key, "work/"), "/")

@@ -17,7 +17,6 @@ import (
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/server"
-	"github.com/musterhq/muster/core/transport"
 	"github.com/musterhq/muster/internal/diagnosis/doctor"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/diagnosis/problem"
@@ -167,7 +166,7 @@ func (a *API) overview(ctx context.Context, _ *query) (any, error) {
 		ClusterID: membership.FormatID(st.ClusterID), Member: explain.MemberName(s.members, st.ID), Leader: explain.MemberName(s.members, st.Leader),
 		Term: st.Term, Rev: v.KV.Rev(), OldestRev: max(v.KV.CompactRev(), 1), Keys: v.KV.Keys(), Leases: v.Leases.Len(),
 		Used: st.InUse, Quota: st.Quota, Alarms: alarms(v), Members: []memberEntry{},
-		Hidden: *list.HiddenCritical,
+		Hidden: list.HiddenCritical,
 	}
 	var furthest uint64
 	for _, r := range s.replies {
@@ -178,7 +177,7 @@ func (a *API) overview(ctx context.Context, _ *query) (any, error) {
 	for i, m := range s.members {
 		entry := memberEntry{
 			ID: membership.FormatID(m.ID), Name: explain.MemberName(s.members, m.ID), Leader: m.ID == st.Leader, Learner: m.IsLearner,
-			Reachable: errors.Is(s.replies[i].err, transport.ErrNoQueries), PeerURLs: m.PeerURLs, ClientURLs: append([]string{}, m.ClientURLs...),
+			PeerURLs: m.PeerURLs, ClientURLs: append([]string{}, m.ClientURLs...),
 		}
 		if h := s.replies[i].Health; h != nil {
 			entry.Reachable, entry.progress, entry.Lag = true, h.progress, furthest-h.Applied
@@ -192,7 +191,7 @@ func (a *API) overview(ctx context.Context, _ *query) (any, error) {
 func toDoctorMember(m membership.Member, r reply) *doctor.Member {
 	e := &doctor.Member{Member: &pb.Member{ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs, ClientURLs: m.ClientURLs, IsLearner: m.IsLearner}}
 	if r.err != nil {
-		e.Error, e.Older = r.err.Error(), errors.Is(r.err, transport.ErrNoQueries)
+		e.Error = r.err.Error()
 		if errors.Is(r.err, errStarting) {
 			e.Waits = "loading its data"
 		}

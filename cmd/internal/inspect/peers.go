@@ -12,7 +12,6 @@ import (
 	"github.com/musterhq/muster/core/history"
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/core/transport"
 	"github.com/musterhq/muster/internal/base/moment"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 )
@@ -22,7 +21,7 @@ import (
 type peerQuery struct {
 	// Revs asks the member to fill in reply.Writes and reply.Absences for these revisions.
 	Revs   []int64   `json:"revs,omitempty"`
-	Before time.Time `json:"before,omitzero"` // if set, asks the member to fill in reply.Rev
+	Before time.Time `json:"before,omitzero"` // see Now
 	Depth  int       `json:"depth,omitempty"` // if not 0, asks the member to fill in reply.Load
 	Health bool      `json:"health,omitempty"`
 	// Now is the cluster's time. With Before, it asks the member to fill in reply.Place.
@@ -39,7 +38,6 @@ type peerQuery struct {
 type reply struct {
 	Writes   []journal.Write   `json:"writes,omitempty"`
 	Absences []journal.Absence `json:"absences,omitempty"`
-	Rev      int64             `json:"rev,omitempty"`
 	Load     memberLoad        `json:"load,omitzero"`
 	Health   *health           `json:"health,omitempty"`
 	Place    *journal.Place    `json:"place,omitempty"`
@@ -73,8 +71,6 @@ func (a *API) localReply(q peerQuery) (r reply) {
 	}
 	if !q.Now.IsZero() {
 		r.Place = new(j.Locate(q.Before, q.Now))
-	} else if !q.Before.IsZero() {
-		r.Rev = j.Before(q.Before) // for a member of an earlier release
 	}
 	if !q.Query.Now.IsZero() {
 		r.Range = j.Bracket(q.Query)
@@ -148,10 +144,8 @@ func (a *API) queryAll(ctx context.Context, members []membership.Member, q peerQ
 	}
 	wg.Wait()
 	for i, r := range replies {
-		name := explain.MemberName(members, members[i].ID)
-		if errors.Is(r.err, transport.ErrNoQueries) {
-			missing = append(missing, phrase.New("missing.old", "member", name))
-		} else if r.err != nil {
+		if r.err != nil {
+			name := explain.MemberName(members, members[i].ID)
 			missing = append(missing, phrase.New("missing.unreachable", "member", name))
 		}
 	}

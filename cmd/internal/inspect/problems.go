@@ -32,8 +32,7 @@ type Problems struct {
 	Restricted bool            `json:"restricted,omitempty"`
 	Missing    []phrase.Phrase `json:"missing"`
 	// HiddenCritical is the number of critical problems, of any kind, that the caller may not see.
-	// It is nil in the responses of releases up to 0.8.0.
-	HiddenCritical *int `json:"hidden_critical,omitempty"`
+	HiddenCritical int `json:"hidden_critical"`
 	// Advice says what the caller should do although nothing is broken. Count does not include it.
 	Advice []doctor.Trouble `json:"advice,omitempty"`
 }

@@ -6,20 +6,20 @@ import (
 	"github.com/musterhq/muster/internal/diagnosis/problem"
 )
 
-// CriticalCounts holds the number of critical problems of each kind.
-type CriticalCounts map[problem.Kind]int
+// criticalCounts holds the number of critical problems of each kind.
+type criticalCounts map[problem.Kind]int
 
-// Beyond returns how many of the problems in c are not among those that a caller sees. It compares
+// beyond returns how many of the problems in c are not among those that a caller sees. It compares
 // only the numbers, so the result reveals no more than the public metric muster_problems does.
-func (c CriticalCounts) Beyond(seen CriticalCounts) (n int) {
+func (c criticalCounts) beyond(seen criticalCounts) (n int) {
 	for kind, count := range c {
 		n += max(0, count-seen[kind])
 	}
 	return n
 }
 
-func (d diagnosis) critical() CriticalCounts {
-	counts := CriticalCounts{}
+func (d diagnosis) critical() criticalCounts {
+	counts := criticalCounts{}
 	for _, f := range d.found {
 		if f.Severity == problem.Critical {
 			counts[f.Kind]++
@@ -37,9 +37,9 @@ func (a *API) diagnoseAll(v *machine.View, s *survey) diagnosis {
 func (a *API) diagnoseFor(v *machine.View, permit machine.Permit, root bool, s *survey) diagnosis {
 	d, hidden := a.diagnose(v, permit, root, s), 0
 	if !root {
-		hidden = a.diagnoseAll(v, s).critical().Beyond(d.critical())
+		hidden = a.diagnoseAll(v, s).critical().beyond(d.critical())
 	}
-	d.HiddenCritical = &hidden
+	d.HiddenCritical = hidden
 
 	// Clients recognize an incomplete check by its summary.
 	if hidden > 0 && len(d.found) == 0 && !d.Stale && d.Summary.Kind != "cluster.unchecked" {

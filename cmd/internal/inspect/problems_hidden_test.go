@@ -15,8 +15,8 @@ func TestRoutesCountTheCriticalProblemsThatTheCallerMayNotSee(t *testing.T) {
 	expect := func(caller *member, want int) {
 		t.Helper()
 		list, o := get[Problems](caller, "problems"), get[overview](caller, "overview")
-		if *list.HiddenCritical != want || o.Hidden != want {
-			t.Errorf("got %d and %d hidden problems, want %d", *list.HiddenCritical, o.Hidden, want)
+		if list.HiddenCritical != want || o.Hidden != want {
+			t.Errorf("got %d and %d hidden problems, want %d", list.HiddenCritical, o.Hidden, want)
 		}
 		if want == 0 {
 			return

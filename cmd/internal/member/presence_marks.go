@@ -5,13 +5,11 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"errors"
 	"log/slog"
 	"slices"
 	"time"
 
 	"github.com/musterhq/muster/core/journal"
-	"github.com/musterhq/muster/core/transport"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/keyspace/suspicion"
 	"github.com/musterhq/muster/internal/registry/sweep"
@@ -98,10 +96,10 @@ func (m *marker) confirm(ctx context.Context, missing []*trackedHost) (leases []
 		if string(answer) == sweep.AskLater {
 			return nil, false
 		}
-		// A member that does not answer deletes the mark later if it hears the host. One of an earlier
-		// release would not.
+		// A member that does not answer deletes the mark later if it hears the host. One whose
+		// answer makes no sense may not.
 		heard, understood := parseLeases(answer)
-		if !understood && (err == nil || errors.Is(err, transport.ErrNoQueries)) {
+		if !understood && err == nil {
 			return nil, true
 		}
 		leases = slices.DeleteFunc(leases, func(id int64) bool { return slices.Contains(heard, id) })

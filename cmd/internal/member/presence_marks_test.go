@@ -9,7 +9,6 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/core/transport"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/sweep"
 )
@@ -66,11 +65,8 @@ func TestFrozenMemberDoesNotPreventEarlyMarks(t *testing.T) {
 		"no member hears the host": {func(_ context.Context, q []byte) ([]byte, error) {
 			return newPresenceTracker().answer(q), nil
 		}, true},
-		"another member hears it":     {func(_ context.Context, q []byte) ([]byte, error) { return q, nil }, false},
-		"a release without a tracker": {func(context.Context, []byte) ([]byte, error) { return nil, nil }, false},
-		"one without queries": {func(context.Context, []byte) ([]byte, error) {
-			return nil, transport.ErrNoQueries
-		}, false},
+		"another member hears it":    {func(_ context.Context, q []byte) ([]byte, error) { return q, nil }, false},
+		"a member without a tracker": {func(context.Context, []byte) ([]byte, error) { return nil, nil }, false},
 	} {
 		withMember(t, func(f *memberFixture) {
 			m := f.newMarker([]fakePeer{frozen, c.other})

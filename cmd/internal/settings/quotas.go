@@ -4,16 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/musterhq/muster/core/api/v3rpc"
-	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/files/yamlfile"
@@ -102,32 +99,14 @@ func CompareQuota(stored machine.Amount, exists bool, limits machine.Amount) Dif
 func (c Cluster) quota() musterpb.QuotaClient { return musterpb.NewQuotaClient(c.Client.Conn()) }
 
 func (c Cluster) readQuotas(ctx context.Context, s *state) error {
-	// Only root and auditors may list users. Anyone else would silently get only some of the quotas.
-	if _, err := call(ctx, c, c.auth().UserList, &pb.AuthUserListRequest{}); err != nil {
-		return err
-	}
-
 	var trailer metadata.MD
 	r, err := call(ctx, c, c.quota().QuotaList, new(emptypb.Empty), grpc.Trailer(&trailer))
 	if err == nil && len(trailer.Get(v3rpc.AllQuotasKey)) == 0 {
-		err = c.checkRoot(ctx) // this call may have reached a member that knows no auditors
+		err = sdk.ErrPermissionDenied // only root and auditors get all quotas
 	}
 	s.quotas = map[string]machine.Amount{}
 	for _, q := range r.GetQuotas() {
 		s.quotas[string(q.GetPrefix())] = machine.Amount{Bytes: q.GetLimitBytes(), Keys: q.GetLimitKeys()}
-	}
-	return err
-}
-
-// checkRoot returns an error unless the caller has the root role, or authentication is disabled.
-func (c Cluster) checkRoot(ctx context.Context) error {
-	name, err := c.Caller(ctx)
-	if name == "" {
-		return err
-	}
-	user, err := call(ctx, c, c.auth().UserGet, &pb.AuthUserGetRequest{Name: name})
-	if err == nil && !slices.Contains(user.GetRoles(), auth.Root) {
-		return sdk.ErrPermissionDenied
 	}
 	return err
 }

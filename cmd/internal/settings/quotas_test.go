@@ -14,11 +14,10 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// A member of 0.7.0 silently gives an auditor only some quotas, so its list counts only for root.
-func TestAnAuditorNeedsAMemberThatListsAllQuotas(t *testing.T) {
+func TestAPartialListOfQuotasIsRefused(t *testing.T) {
 	t.Parallel()
 	ctx, m := t.Context(), membertest.Open(t)
-	root := Cluster{Client: m.EnableAuth(t, "review"), Timeout: time.Minute}
+	root := Cluster{Client: m.EnableAuth(t, "review", "ann"), Timeout: time.Minute}
 	grant := &pb.AuthRoleGrantPermissionRequest{Name: "review", Perm: auth.AuditPermission()}
 	must.Have(root.auth().RoleGrantPermission(ctx, grant))(t)
 	quota := &musterpb.PrefixQuota{Prefix: []byte("shop/"), LimitBytes: 1000, LimitKeys: 10}
@@ -29,10 +28,8 @@ func TestAnAuditorNeedsAMemberThatListsAllQuotas(t *testing.T) {
 	if err := auditor.readQuotas(ctx, &s); err != nil || s.quotas["shop/"].Keys != 10 {
 		t.Errorf("an auditor reads %v, %v; want the quota of shop/", s.quotas, err)
 	}
-	if err := auditor.checkRoot(ctx); !errors.Is(err, sdk.ErrPermissionDenied) {
-		t.Errorf("checkRoot for an auditor: got %v, want a refusal", err)
-	}
-	if err := root.checkRoot(ctx); err != nil {
-		t.Errorf("checkRoot for root: %v", err)
+	other := Cluster{Client: m.Login(t, "ann"), Timeout: time.Minute}
+	if err := other.readQuotas(ctx, &s); !errors.Is(err, sdk.ErrPermissionDenied) {
+		t.Errorf("another user gets %v, want a refusal", err)
 	}
 }

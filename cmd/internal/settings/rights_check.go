@@ -7,8 +7,6 @@ import (
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/authpb"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/internal/identity/enroll"
@@ -95,26 +93,21 @@ func (p *rightsPlanner) withdrawnRoles() (roles []string) {
 func (p *rightsPlanner) tryGroup(ctx context.Context, name string) (running []string, _ error) {
 	// The roles may not exist yet, and do not matter for a host's services.
 	want := enroll.Rights{Group: name, Services: p.want.groups[name].Services}
-	return preview(ctx, p.Cluster, enrolladmin.GroupPreview, enrolladmin.GroupSet, want)
+	return preview(ctx, p.Cluster, enrolladmin.GroupPreview, want)
 }
 
-// preview returns the services with instances that a change would withdraw. At a member that lacks the
-// method m, it sends a dry run to the method set, which needs the root role.
+// preview returns the services with instances that a change would withdraw.
 func preview[T enroll.Role | enroll.Rights](
-	ctx context.Context, c Cluster, m, set enrolladmin.Setter[T], want T,
+	ctx context.Context, c Cluster, m enrolladmin.Setter[T], want T,
 ) (running []string, _ error) {
-	request := enroll.SetRequest[T]{Want: want, DryRun: true}
-	r, err := callAdmin(ctx, c, m, request)
-	if status.Code(err) == codes.Unimplemented {
-		r, err = callAdmin(ctx, c, set, request)
-	}
+	r, err := callAdmin(ctx, c, m, enroll.SetRequest[T]{Want: want, DryRun: true})
 	return r.Running, err
 }
 
 func (p *rightsPlanner) tryRole(ctx context.Context, name string) (running []string, _ error) {
 	try := func(granted permissions) ([]string, error) {
 		want := enroll.NewRole(name, granted.list())
-		return preview(ctx, p.Cluster, enrolladmin.RolePreview, enrolladmin.RoleSet, *want)
+		return preview(ctx, p.Cluster, enrolladmin.RolePreview, *want)
 	}
 	if _, err := try(p.after.roles[name]); err != nil || len(p.have.roles[name]) == 0 {
 		return nil, err

@@ -50,8 +50,7 @@ func (s quotaServer) change(ctx context.Context, kind machine.Kind, q *musterpb.
 	return quotasReply(res.Body)
 }
 
-// AllQuotasKey is in the trailer of a QuotaList call that has listed every quota. Members of 0.7.0 and
-// earlier do not send it.
+// AllQuotasKey is in the trailer of a QuotaList call that has listed every quota.
 const AllQuotasKey = "muster-all-quotas"
 
 // QuotaList returns each quota whose whole prefix the caller may read. This reveals nothing new,

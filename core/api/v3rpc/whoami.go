@@ -11,8 +11,8 @@ import (
 )
 
 // Agents make two queries that etcd's API lacks. Each is sent as gRPC metadata on a UserGet call,
-// and is answered in the trailer under the same key, regardless of the call's result. Members of
-// earlier releases do not answer.
+// and is answered in the trailer under the same key, regardless of the call's result. etcd does not
+// answer.
 const (
 	// WhoAmIKey, with any value, asks for the name of the calling user.
 	WhoAmIKey = "muster-whoami-bin"

@@ -31,7 +31,8 @@ var (
 	ErrBehind      = errors.New("the member has not applied the entry yet")
 	ErrReleased    = errors.New("the member's log starts after the entry")
 	ErrDiverged    = errors.New("the member's log has another entry at that index")
-	ErrUnsupported = errors.New("the endpoint does not support continuous backup: it is an agent, or runs etcd or an older Muster release; upgrade the members, and use their endpoints")
+	ErrUnsupported = errors.New("the endpoint does not support continuous backup: " +
+		"it is an agent or etcd; use the endpoints of Muster's members")
 )
 
 // A Refusal reports that a member cannot continue from an entry.

@@ -135,12 +135,6 @@ func claim(ctx context.Context, cfg *Config, infos []Info, id uint64) error {
 			continue
 		}
 		voters[info.Self] = true
-		// A voter of an older release cannot record claims. Count that voter as having accepted the
-		// claim.
-		if !info.Claims {
-			recorded++
-			continue
-		}
 		request, err := json.Marshal(next)
 		if err != nil {
 			return err

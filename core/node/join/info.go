@@ -18,17 +18,15 @@ import (
 // Info is a member's description of its cluster. It is sent to hosts that want to become members.
 type Info struct {
 	Version int `json:"version"`
-	// Level is the cluster's feature level, which a joiner must support. Release 0.1.0 ignores this
-	// field. To keep that release from joining, the responder sends a Version that the release does
-	// not know.
+	// Level is the cluster's feature level, which a joiner must support.
 	Level     machine.Level `json:"level"`
 	ClusterID uint64        `json:"cluster"`
 	Self      uint64        `json:"self"`  // the responding member
 	Index     uint64        `json:"index"` // the responder's applied index
-	// History is the history ID, if that is known. Releases up to 0.5.0 omit it.
+	// History is the history ID, if that is known.
 	History string `json:"history,omitempty"`
-	// Restored is true if the responder started with restored data, or alone in a cluster that it did not
-	// bootstrap alone. Those releases omit it too.
+	// Restored is true if the responder started with restored data, or alone in a cluster that it
+	// did not bootstrap alone.
 	Restored bool `json:"restored,omitempty"`
 	// Settled is true if the responder's log has no unapplied membership change.
 	Settled bool                `json:"settled"`
@@ -40,9 +38,9 @@ type Info struct {
 	Ran []uint64 `json:"ran,omitempty"`
 	// Admits is true if the responder accepts self-joining members; see node.Config.Admits.
 	Admits bool `json:"admits,omitempty"`
-	// Claims is true if the responder records claims of member IDs; see claim.go.
-	Claims bool `json:"claims,omitempty"`
-	// Replaces is true if the responder lets a joiner replace a dead member at other URLs.
+	// Claims and Replaces are always true of a member. Joiners of 0.9.0 need them to claim an ID, and
+	// to replace a dead member at other URLs.
+	Claims   bool `json:"claims,omitempty"`
 	Replaces bool `json:"replaces,omitempty"`
 	// Heard is set by a leader. It lists the members that have not been silent for long enough to
 	// count as dead.
@@ -60,7 +58,7 @@ type Info struct {
 
 // Values of Info.Version.
 const (
-	FirstInfoVersion = 2 // this version is sent while release 0.1.0 is still allowed to join
+	FirstInfoVersion = 2 // sent by a host that is not serving yet, and at the first feature level
 	InfoVersion      = 3
 )
 

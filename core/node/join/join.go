@@ -17,7 +17,7 @@
 // restart, a start with a new disk, and a new machine that takes the name of a dead member.
 //
 // A joiner states its memory and its volume's size in its request or claim, which is refused if the
-// store cannot fit; see CheckFit. Releases up to 0.7.0 neither state nor check them.
+// store cannot fit; see CheckFit.
 //
 // All members may have the same JoinPeers. The first member in the list then bootstraps the cluster
 // alone, once all the others respond that they have no data either. Every member must respond,

@@ -124,7 +124,7 @@ func TestLookUpRetriesOnlyTransientErrors(t *testing.T) {
 		return answers{"a": listOf(1, more...), "b": listOf(2, more...)}
 	}
 	foreign, heard, noting := listOf(2), listOf(2, at(3, "", "j")), listOf(2, at(visitorID([]string{"j"}, "visitor"), "", "j"))
-	foreign.ClusterID, heard.Ran, noting.Claims = 9, []uint64{3}, true
+	foreign.ClusterID, heard.Ran = 9, []uint64{3}
 	claimed := answers{"a": listOf(1, noting.Members[2]), "b": noting}
 	for name, tc := range map[string]struct {
 		peers answers

@@ -44,7 +44,7 @@ func playClaims(t *testing.T, h *modeltest.History) error {
 			if s[1]>>i&1 == 0 {
 				continue
 			}
-			infos = append(infos, Info{Self: m.ID, At: m.Name, Members: members, Claims: true, Index: 9})
+			infos = append(infos, Info{Self: m.ID, At: m.Name, Members: members, Index: 9})
 			// A false value simulates a member that goes down after it has returned its Info, but
 			// before the claim reaches it.
 			reached[m.Name] = (s[2]|s[3])>>i&1 != 0

@@ -86,13 +86,6 @@ func seekOnce(ctx context.Context, cfg *Config) (bootstraps bool, err error) {
 	if _, err := datadir.ReadFile(cfg.FS, filepath.Join(cfg.Dir, datadir.Namesake)); namesake && err == nil {
 		return false, errStillNamesake
 	}
-	// A member of an earlier release would refuse for good what the others can do.
-	replaces := func(i Info) bool {
-		return i.Admits && i.Replaces && slices.ContainsFunc(i.Members, func(m membership.Member) bool { return m.Name == cfg.Name })
-	}
-	if slices.ContainsFunc(members, replaces) {
-		members = slices.DeleteFunc(members, func(i Info) bool { return !i.Replaces })
-	}
 	err = ErrNotAdmitted
 	for _, m := range members {
 		if !m.Admits {

@@ -36,8 +36,8 @@ type Head struct {
 	Revision int64     `json:"revision"`
 	Time     time.Time `json:"time"` // when the keys were last known to be current
 	Keys     int       `json:"keys"`
-	// Identity identifies the cluster that Revision belongs to. Earlier releases omit and ignore
-	// it.
+	// Identity identifies the cluster that Revision belongs to. Files that early releases stored
+	// lack it.
 	binding.Identity
 }
 

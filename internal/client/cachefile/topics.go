@@ -12,7 +12,6 @@ import (
 
 const (
 	// TopicsSuffix is appended to the name of a whole copy to name the base file of the topics.
-	// Earlier releases never read that file, so they cannot mistake it for the whole registry.
 	TopicsSuffix = ".used"
 
 	topicsMagic   = "muster followed topics 1\n"

@@ -78,9 +78,7 @@ type Member struct {
 	// Unrelated is then set if that cluster is known not to be a copy of this one.
 	OtherCluster, Unrelated bool
 	// Reads says whether linearizable reads through the member succeed.
-	Reads node.ReadState
-	// Older is set if the member runs a release that does not support peer queries.
-	Older  bool
+	Reads  node.ReadState
 	Vitals *Vitals // nil if unavailable
 	// Ahead is how far the member's clock is ahead of the clock of the process that collected the
 	// Exam. It is valid only if Vitals is set.
@@ -107,21 +105,21 @@ type Vitals struct {
 	ClusterLevel int `json:"cluster_level,omitempty"`
 	MaxLevel     int `json:"max_level,omitempty"`
 	// History is the number of bytes that a compaction would release. Retention is the effective
-	// --auto-compaction-retention. Retention is empty if the member runs an earlier release, which
-	// reports neither field.
+	// --auto-compaction-retention. Retention is empty if the member runs etcd, which reports
+	// neither field.
 	History   int64  `json:"history,omitempty"`
 	Retention string `json:"retention,omitempty"`
 	// Compacted is set if the store has ever been compacted.
 	Compacted bool `json:"compacted,omitempty"`
 	// MemoryUsed excludes garbage. Capacity is the size of the largest store that fits the machine;
-	// unlike MemoryLimit, it ignores GOMEMLIMIT. Each is 0 if unknown, as in releases up to 0.6.0.
+	// unlike MemoryLimit, it ignores GOMEMLIMIT. Each is 0 if unknown.
 	MemoryUsed  int64 `json:"memory_used,omitempty"`
 	MemoryLimit int64 `json:"memory_limit,omitempty"`
 	Capacity    int64 `json:"capacity,omitempty"`
-	// VolumeCapacity is the size of the largest store that fits the member's volume, or 0 if that is
-	// unknown, as it is to "muster ctl doctor" and in releases up to 0.8.0.
+	// VolumeCapacity is the size of the largest store that fits the member's volume, or 0 if that
+	// is unknown, as it is to "muster ctl doctor".
 	VolumeCapacity int64 `json:"volume_capacity,omitempty"`
-	// Release is the member's release of Muster. Releases up to 0.3.0 and etcd do not report it.
+	// Release is the member's release of Muster. etcd does not report it.
 	Release string `json:"release,omitempty"`
 	// CAs holds the validity of the CAs with which the member verifies clients and peers.
 	CAs []Validity `json:"cas,omitempty"`

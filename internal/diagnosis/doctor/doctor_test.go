@@ -223,7 +223,6 @@ func TestSpaceDistinguishesHistoryFromLiveData(t *testing.T) {
 		"live data under auto":         {all(retains("abc", "auto"), filled("abc", 906, 106)), "quota_live(106 B|800 B|91|1.0 kB|auto)"},
 		"history under auto":           {all(retains("abc", "auto"), filled("abc", 899, 100)), ""},
 		"auto on the fullest only":     {all(retains("a", "auto"), filled("a", 600, 500)), "quota_history(500 B|100 B|60|1.0 kB|0, auto)"},
-		"auto beside an older release": {all(retains("ab", "auto"), retains("c", ""), filled("a", 850, 500)), ""},
 		"kept history below half":      {filled("abc", 499, 499), ""},
 		"kept history at half":         {filled("b", 500, 251), "quota_history(251 B|249 B|50|1.0 kB|0)"},
 		"as much history as live data": {filled("abc", 700, 350), ""},
@@ -231,8 +230,8 @@ func TestSpaceDistinguishesHistoryFromLiveData(t *testing.T) {
 		"a period below the limit":     {all(retains("abc", "1h0m0s"), filled("abc", 799, 700)), ""},
 		"a period at the limit":        {all(retains("abc", "1h0m0s"), filled("abc", 800, 700)), "quota_history(700 B|100 B|80|1.0 kB|1h0m0s)"},
 		"history read after growth":    {filled("abc", 600, 700), "quota_history(600 B|0 B|60|1.0 kB|0)"},
-		"older release below":          {all(retains("abc", ""), filled("abc", 799, 0)), ""},
-		"older release at the limit":   {all(retains("abc", ""), filled("abc", 800, 0)), "quota(80|1.0 kB)"},
+		"etcd below":                   {all(retains("abc", ""), filled("abc", 799, 0)), ""},
+		"etcd at the limit":            {all(retains("abc", ""), filled("abc", 800, 0)), "quota(80|1.0 kB)"},
 		"no metrics, above the quota":  {all(filled("abc", 1100, 0), unmeasured("abc")), "quota(110|1.0 kB)"},
 		"the largest share counts":     {all(filled("ac", 810, 0), quota("b", 100), filled("b", 90, 0)), "quota_live(0 B|90 B|90|100 B|0)"},
 		"no quota":                     {all(filled("abc", 5000, 0), quota("abc", -1)), ""},
@@ -310,7 +309,6 @@ func TestVersionsNameTheMembersOfTheOldestRelease(t *testing.T) {
 		"higher version":           {runs("b", 3, "3.8.0"), "versions(a and c)"},
 		"level before version":     {all(runs("a", 2, "3.8.0"), runs("c", 3, "3.6.0")), "versions(a)"},
 		"no level is the first":    {all(runs("ab", 0, "3.7.0"), runs("c", 1, "3.7.0")), ""},
-		"too old to be asked":      {all(inside, mute("c"), on("c", func(m *Member) { m.Older = true })), "versions(c)"},
 		"unknown without a metric": {all(runs("c", 2, "3.6.0"), unmeasured("c")), ""},
 	}.check(t)
 }

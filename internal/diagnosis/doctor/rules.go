@@ -57,7 +57,7 @@ func (e *Exam) isConnected(m *Member) bool {
 
 // ignoresPeers reports whether m has not answered another member's query.
 func (e *Exam) ignoresPeers(m *Member) bool {
-	return e.Inside && m.Status == nil && !m.Older || m.AnswersPeers != nil && !*m.AnswersPeers
+	return (e.Inside && m.Status == nil) || (m.AnswersPeers != nil && !*m.AnswersPeers)
 }
 
 // isFrozen reports whether m's process exists but does not run. Such a process keeps its connections
@@ -155,7 +155,7 @@ func (e *Exam) checkURLs(add report) {
 		}
 	}
 	for _, m := range e.Members {
-		switch silent := m.Status == nil && e.isConnected(m) && !m.Older; {
+		switch silent := m.Status == nil && e.isConnected(m); {
 		case silent && e.Inside && m.Waits != "":
 			add("starting", "member", m.name(), "waits", m.Waits)
 		case silent && e.ignoresPeers(m):
@@ -247,12 +247,10 @@ func (e *Exam) checkVersions(add report) {
 	}
 	running, oldest := map[release][]string{}, release{level: math.MaxInt}
 	for _, m := range e.Members {
-		var r release
-		if m.Status != nil && m.Vitals != nil {
-			r = release{max(1, m.Vitals.Level), m.Status.GetVersion()}
-		} else if !m.Older {
+		if m.Status == nil || m.Vitals == nil {
 			continue
 		}
+		r := release{max(1, m.Vitals.Level), m.Status.GetVersion()}
 		running[r] = append(running[r], m.name())
 		if r.level < oldest.level || r.level == oldest.level && r.version < oldest.version {
 			oldest = r
@@ -273,7 +271,7 @@ func (e *Exam) MixedReleases() string {
 	}
 	var list []string
 	for _, m := range members {
-		list = append(list, m.name()+" runs "+cmp.Or(m.Vitals.Release, "an earlier release"))
+		list = append(list, m.name()+" runs "+cmp.Or(m.Vitals.Release, "etcd"))
 	}
 	return strings.Join(list, ", ")
 }

@@ -30,7 +30,7 @@ func (e *Exam) Gaps() (gaps []phrase.Phrase) {
 		case m.IsLearner: // it is not meant to serve
 		case m.Reads == node.CatchingUp:
 			add("catching_up")
-		case m.Reads != node.Serving && !e.Inside: // releases up to 0.6.0 do not tell their peers
+		case m.Reads != node.Serving && !e.Inside:
 			add("read")
 		}
 		// The members' own survey measures those that are behind a proxy or out of reach.

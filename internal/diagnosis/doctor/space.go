@@ -71,7 +71,7 @@ func (e *Exam) checkSpace(add report) {
 	}
 	used, quota := m.Status.GetDbSizeInUse(), m.Status.GetDbSizeQuota()
 	args := []any{"percent", int(math.Round(100 * share)), "quota", phrase.Bytes(quota)}
-	// A member that runs an earlier release does not report the size of its history.
+	// etcd does not report the size of its history.
 	if m.Vitals == nil || m.Vitals.Retention == "" {
 		if share >= nearQuota {
 			add("quota", args...)

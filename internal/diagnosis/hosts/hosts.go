@@ -1,8 +1,8 @@
 // Package hosts combines host records, leases and registered instances into a list of hosts.
 //
-// A host is known through its record, through the instances that name it, or through both. Agents
-// of earlier releases, and agents that may not write their record, have only instances. An [Index]
-// caches the decoded records of a member, and a [Source] derives the hosts that one caller may see.
+// A host is known through its record, through the instances that name it, or through both.
+// Registrars, and agents that may not write their record, have only instances. An [Index] caches
+// the decoded records of a member, and a [Source] derives the hosts that one caller may see.
 package hosts
 
 import (

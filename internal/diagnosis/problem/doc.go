@@ -21,8 +21,8 @@
 //
 // Three facts outlast the keys that show them, so the leader records them (see package sweep): an
 // outage, the instances that have left during their drains, and that a lost host was replaced.
-// Without a record, as under a leader of an earlier release, the rules use what the store's history
-// still holds, and otherwise report the higher severity.
+// Without a record, as in a full store, the rules use what the store's history still holds, and
+// otherwise report the higher severity.
 //
 // Silent instances count as down once their leases have expired. A service without local instances
 // is down if no data centre in its failover list has a healthy one.

@@ -15,7 +15,8 @@ type Table[V any] struct {
 	Field string
 }
 
-// usersField is the optional field that maps entries to their users. Earlier releases ignore it.
+// usersField is the optional field that maps entries to their users. Files that early releases
+// stored lack it.
 const usersField = "users"
 
 // Load returns the entries of the file, or an empty map if there is no file. If the file is

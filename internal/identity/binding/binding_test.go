@@ -24,8 +24,7 @@ var clusters = map[rune]Identity{
 	'u': {Cluster: 1},                                                // a member that reports no history ID
 	// 'e' is a member that has caught up and still has no history ID.
 	'e': {Cluster: 1},
-	'g': {Cluster: 1}, // an agent of an earlier release
-	'x': {Cluster: 2}, // clusters of an older release
+	'x': {Cluster: 2}, // clusters of etcd
 	'y': {Cluster: 3},
 }
 
@@ -68,7 +67,7 @@ func (n *network) Probe(ctx context.Context, endpoint string) Answer {
 	if c == '~' {
 		<-ctx.Done()
 	}
-	a := Answer{Identity: clusters[c|0x20], HasLeader: c >= 'a', NoHistory: c == 'e', Proxy: c == 'g'}
+	a := Answer{Identity: clusters[c|0x20], HasLeader: c >= 'a', NoHistory: c == 'e'}
 	if c == 'p' {
 		a.Revision = 3e12
 	}
@@ -102,7 +101,7 @@ func TestStrictDecisions(t *testing.T) {
 		"first start with the stranger first":       {[]string{"noo"}, 'o'},
 		"first start with a tie":                    {[]string{"on"}, 'o'},
 		"first start with one member up":            {[]string{"-~o"}, 'o'},
-		"first start with older members":            {[]string{"xxy"}, 'x'},
+		"first start with etcd":                     {[]string{"xxy"}, 'x'},
 		"stranger while the member restarts":        {[]string{"o-", "-n"}, 'o'},
 		"stranger while the member is frozen":       {[]string{"o-", "~n"}, 'o'},
 		"rejections at most endpoints":              {[]string{"o", "o--", "onn"}, 'o'},
@@ -112,9 +111,8 @@ func TestStrictDecisions(t *testing.T) {
 		"rollback":                                  {[]string{"ooo", "-ee"}, 'e'},
 		"rollback of a minority":                    {[]string{"ooo", "--e"}, 'o'},
 		"rollback while an old member is left":      {[]string{"ooo", "Oee"}, 'o'},
-		"members replaced by earlier agents":        {[]string{"ooo", "ggg"}, 'o'},
 		"members that are starting":                 {[]string{"ooo", "uuu"}, 'o'},
-		"agents of an earlier release":              {[]string{"eee", "oee", "-ee"}, 'o'},
+		"proxies that drop the ID":                  {[]string{"eee", "oee", "-ee"}, 'o'},
 		"restore drill at an unknown endpoint":      {[]string{"o-", "-r"}, 'o'},
 		"restore drill at a known endpoint":         {[]string{"ooo", "oor", "--r"}, 'o'},
 		"restore while an old member is left":       {[]string{"ooo", "Orr"}, 'o'},
@@ -132,10 +130,10 @@ func TestStrictDecisions(t *testing.T) {
 		"bootstrap of a minority":                   {[]string{"ooo", "--n"}, 'o'},
 		"bootstrap of half":                         {[]string{"oo", "-n"}, 'o'},
 		"a starting stranger does not become known": {[]string{"o", "ouu", "-nn"}, 'o'},
-		"older members, stranger":                   {[]string{"x-", "-y"}, 'x'},
-		"older members, minority":                   {[]string{"xxx", "--y"}, 'x'},
-		"older members, majority":                   {[]string{"xxx", "-yy"}, 'y'},
-		"older members, the old one is left":        {[]string{"xxx", "Xyy"}, 'x'},
+		"etcd, stranger":                            {[]string{"x-", "-y"}, 'x'},
+		"etcd, minority":                            {[]string{"xxx", "--y"}, 'x'},
+		"etcd, majority":                            {[]string{"xxx", "-yy"}, 'y'},
+		"etcd, the old one is left":                 {[]string{"xxx", "Xyy"}, 'x'},
 		"endpoints replaced":                        {[]string{"o", " n"}, 'n'},
 		"wrong endpoint added":                      {[]string{"o", "-n"}, 'o'},
 		"wrong endpoints added, cluster seen since": {[]string{"o", "o--", "-nn"}, 'o'},

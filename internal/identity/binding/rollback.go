@@ -7,12 +7,12 @@ import (
 	"github.com/musterhq/muster/internal/base/chanutil"
 )
 
-const historyLost = "the cluster no longer reports a history ID, so it was restored or bootstrapped again with an earlier Muster release"
+const historyLost = "the cluster no longer reports a history ID, so it was probably replaced by etcd"
 
 // MissesHistory reports whether an endpoint that reported a history ID earlier now reports none. A
-// cluster cannot lose its history ID, so there are three possible causes: the member is still
-// starting, it belongs to another cluster, or it is behind a proxy that drops the ID. Only a
-// [Strict] binding distinguishes these cases, because its endpoints are normally members.
+// cluster cannot lose its history ID, so the member is still starting, or it belongs to another
+// cluster, as after a migration back to etcd. Only a [Strict] binding distinguishes these cases,
+// because other clients may use a proxy that drops the ID.
 func (b *Binding) MissesHistory(endpoint string, seen Identity) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -34,15 +34,6 @@ func (b *Binding) checkMissingHistory(ctx context.Context, c Conn, endpoint stri
 	a := c.Probe(probing, endpoint)
 	if a.History.Known() {
 		return b.Check(ctx, c, endpoint, a.Identity)
-	}
-	// A missing history ID proves nothing here, because a proxy may not pass the ID on.
-	if a.Proxy {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		delete(b.mu.known, endpoint)
-		delete(b.mu.rejections, endpoint)
-		b.saveLocked()
-		return b.epoch.Load(), nil
 	}
 	if !a.NoHistory {
 		// The member is still starting. It is safe to use, because it checks the history ID of each

@@ -32,9 +32,6 @@ type Answer struct {
 	HasLeader bool
 	// NoHistory is set if the member has caught up with its leader but still reports no history ID.
 	NoHistory bool
-	// Proxy is set if the response has no history ID and came from an agent or its gRPC proxy.
-	// NoHistory is then false.
-	Proxy bool
 	// Revision is the member's revision, or 0 if it is unknown.
 	Revision int64
 }

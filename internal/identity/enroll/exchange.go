@@ -44,8 +44,7 @@ type Response struct {
 	Endpoints   []string `json:"endpoints,omitempty"` // the members' client URLs
 	Addresses   []string `json:"addresses,omitempty"` // see Trust.Addresses
 	Rights      Rights   `json:"rights,omitzero"`
-	// Cluster is the ID of the member's cluster, which a restore or a recovery changes. Releases up
-	// to 0.4.0 do not send it.
+	// Cluster is the ID of the member's cluster, which a restore or a recovery changes.
 	Cluster uint64 `json:"cluster,omitempty,string"`
 	// Confirmed means that Generation was current after a linearizable read. A machine goes back to
 	// a lower generation only if it is set.

@@ -1,10 +1,9 @@
 // Package signin logs a client in, and makes sure that a wrong password is never mistaken for an
 // outage.
 //
-// After a wrong password, members delay that user's logins. Members of earlier releases even delay
-// them past the caller's deadline. An [Account] therefore does not send a rejected password again
-// until users or roles have changed. It also distinguishes a delayed login from an unreachable
-// cluster.
+// After a wrong password, members delay that user's logins. An [Account] therefore does not send a
+// rejected password again until users or roles have changed. It also distinguishes a delayed login
+// from an unreachable cluster.
 //
 // An Account also spares the members their password hashes. It sends the ticket from its last login
 // (see core/authn), and it waits before it tries again at a member that has too many logins queued.

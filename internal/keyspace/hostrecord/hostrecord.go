@@ -67,12 +67,13 @@ type Host struct {
 	Follow string `json:"follow,omitempty"`
 	// Lease is the ID of the lease that the agent renews. The host is up while that lease exists.
 	Lease int64 `json:"lease,omitempty,string"`
-	// History is the cluster's history ID when Lease was granted. Release 0.5.0 omits it.
+	// History is the cluster's history ID when Lease was granted. Records that release 0.5.0 stored
+	// lack it.
 	History string `json:"history,omitempty"`
 	// EarlyDetection is set if an overdue renewal may make the host's instances suspect.
 	EarlyDetection bool `json:"early_detection,omitempty"`
 	// ExpireWithLease is set if the host's instances must not outlast its lease, because their
-	// addresses are reused. Release 0.6.0 ignores this field and the next.
+	// addresses are reused.
 	ExpireWithLease bool `json:"expire_with_lease,omitempty"`
 	// Kubernetes is set if the agent registers the pods of a Kubernetes node.
 	Kubernetes bool `json:"kubernetes,omitempty"`
@@ -104,7 +105,7 @@ type Host struct {
 	Lost        time.Time `json:"lost,omitzero"`
 	LastContact time.Time `json:"last_contact,omitzero"`
 	// Recovered lists the Services for which an instance that started after the host's last contact
-	// has been healthy. The leader sets it. Release 0.8.0 accepts any instance, and 0.7.0 ignores it.
+	// has been healthy. The leader sets it.
 	Recovered []string `json:"recovered,omitempty"`
 }
 
@@ -158,14 +159,12 @@ type Vanished struct {
 	Cause string `json:"cause,omitempty"`
 	// Outage is set once the service has been down for 30 s. It may still have instances, and only
 	// its recovery ends the record. Instance is empty if the outage began without an instance.
-	// Release 0.6.0 ignores the field.
 	Outage bool `json:"outage,omitempty"`
 	// Starting is set if no instance of the outage has ever been healthy or has left by accident.
-	// Their removal then ends the record, unless the service has a minimum. Release 0.7.0 ignores
-	// the field.
+	// Their removal then ends the record, unless the service has a minimum.
 	Starting bool `json:"starting,omitempty"`
 	// LostHost is set while only the loss of that host makes the outage critical. Draining or
-	// forgetting the host then ends the record. Release 0.8.0 ignores the field.
+	// forgetting the host then ends the record.
 	LostHost string `json:"lost_host,omitempty"`
 	// Revoked is set if a client revoked the instance's lease.
 	Revoked bool `json:"revoked,omitempty"`
@@ -185,10 +184,10 @@ const (
 )
 
 // A Drain records a service's drained instances, so that they still count towards its minimum after
-// they have left and the history is compacted. Release 0.7.0 ignores it.
+// they have left and the history is compacted.
 type Drain struct {
 	Key     string `json:"key"`            // the key of the latest override
-	Created int64  `json:"created,string"` // the revision that created Key, which 0.8.0 compares
+	Created int64  `json:"created,string"` // the revision that created Key
 	Healthy int    `json:"healthy"`        // the number of instances that count towards the minimum
 	// Instances maps the ID of each drained instance to its host. It is nil if there are too many,
 	// or if release 0.8.0 wrote the record. Healthy then holds for as long as Key does.

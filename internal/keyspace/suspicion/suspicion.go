@@ -21,7 +21,8 @@ type Mark struct {
 	// Overdue is set if the leader wrote the early mark because of a missed renewal. Only a renewal ends
 	// such a mark, because the connection of a frozen agent looks healthy.
 	Overdue bool `json:"overdue,omitempty"`
-	// Heard is when the host of an early mark was last heard. Release 0.5.0 omits it.
+	// Heard is when the host of an early mark was last heard. Marks that release 0.5.0 stored lack
+	// it.
 	Heard time.Time `json:"heard,omitzero"`
 	// Instances holds the keys of the lease's instances. Only the replica of another data centre has
 	// this list, because its keys have no leases.

@@ -53,7 +53,7 @@ var ErrNotForwarded = errors.New("another Muster process on this host serves DNS
 var ErrOtherAnswers = errors.New("another Muster process on this host serves DNS at this address, " +
 	"and gives other answers: give it the same --dns-only-passing and --dns-alt-zone")
 
-// A claim is what two processes tell each other. Release 0.5.0 sends only the rank.
+// A claim is what two processes tell each other.
 type claim struct{ rank, settings byte }
 
 // forwarding is the part of a rank that stands for Port.Forwards.

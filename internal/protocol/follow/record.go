@@ -45,8 +45,8 @@ type Record struct {
 	Lease                   int64
 	Suspect                 bool
 	// Early is set with Suspect while the lease has not expired. Registered and Suspected are the
-	// revisions at which the instance was created and became suspect. Earlier releases omit all
-	// three, so digests do not cover Registered, which every instance has.
+	// revisions at which the instance was created and became suspect. Digests do not cover
+	// Registered, and must equal those in stored files and of the previous release.
 	Early                 bool
 	Registered, Suspected int64
 	// Serving takes the service's other instances and its protect threshold into account.
@@ -54,7 +54,7 @@ type Record struct {
 	// Addr is the address of the host, or of the instance's host. It is empty if it is unknown.
 	Addr string
 	Lost bool
-	// Details holds the hostrecord.Details of the same host as Addr, encoded. Earlier releases omit it.
+	// Details holds the hostrecord.Details of the same host as Addr, encoded.
 	Details []byte
 	// PolicyRev is the revision of the service's policy.
 	PolicyRev int64

@@ -187,7 +187,7 @@ type EnrollmentClient interface {
 	//
 	//	Role = {"name": string, "permissions"?: [{"type"?: number, "key": bytes, "end"?: bytes}]}
 	RoleSet(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
-	// GroupPreview is GroupSet, but always a dry run. Members of 0.7.0 and earlier lack it.
+	// GroupPreview is GroupSet, but always a dry run.
 	GroupPreview(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
 	// RolePreview is the same for RoleSet.
 	RolePreview(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
@@ -606,7 +606,7 @@ type EnrollmentServer interface {
 	//
 	//	Role = {"name": string, "permissions"?: [{"type"?: number, "key": bytes, "end"?: bytes}]}
 	RoleSet(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
-	// GroupPreview is GroupSet, but always a dry run. Members of 0.7.0 and earlier lack it.
+	// GroupPreview is GroupSet, but always a dry run.
 	GroupPreview(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
 	// RolePreview is the same for RoleSet.
 	RolePreview(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)

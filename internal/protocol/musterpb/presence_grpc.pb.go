@@ -29,7 +29,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Presence lets a member notice that an agent has died before its lease expires. Only members serve
-// it, and those of release 0.4.0 and earlier answer UNIMPLEMENTED.
+// it.
 type PresenceClient interface {
 	// Hold stays open for as long as the holder of a lease is alive. The caller must be allowed to
 	// renew the lease, and gets NOT_FOUND if the member does not know it.
@@ -70,7 +70,7 @@ type Presence_HoldClient = grpc.BidiStreamingClient[wrapperspb.BytesValue, empty
 // for forward compatibility.
 //
 // Presence lets a member notice that an agent has died before its lease expires. Only members serve
-// it, and those of release 0.4.0 and earlier answer UNIMPLEMENTED.
+// it.
 type PresenceServer interface {
 	// Hold stays open for as long as the holder of a lease is alive. The caller must be allowed to
 	// renew the lease, and gets NOT_FOUND if the member does not know it.

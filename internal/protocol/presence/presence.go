@@ -7,7 +7,7 @@
 // goodbye by closing its side of the stream, and the member then ends it.
 //
 // Package suspicion describes what the member writes about an agent that is gone without a goodbye.
-// Members of earlier releases answer Unimplemented.
+// etcd answers Unimplemented.
 package presence
 
 import (
@@ -34,8 +34,8 @@ type Hello struct {
 	// Port is the local port of the agent's connection. A member that sees another port is behind a
 	// proxy, whereas address translation usually keeps the port.
 	Port uint16
-	// Registrar is set by `muster registrar`. A member counts those apart from the agents, because a host
-	// can have many. It is sent as a further byte, which members of release 0.8.0 and earlier ignore.
+	// Registrar is set by `muster registrar`. A member counts those apart from the agents, because
+	// a host can have many. It is sent as a further byte.
 	Registrar bool
 }
 

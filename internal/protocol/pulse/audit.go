@@ -29,7 +29,7 @@ type Audit struct {
 	// Named holds the modification revision of each key that the client named. That is 0 for a
 	// missing key, and -1 for a key that the user may not read.
 	Named [MaxAudited]int64
-	// Contents is the digest of the lease's keys with their values. Release 0.4.0 leaves it 0.
+	// Contents is the digest of the lease's keys with their values.
 	Contents Digest
 	// Repeats is set if the member also audits the stream's later renewals of the same lease.
 	Repeats bool

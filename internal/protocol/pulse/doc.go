@@ -1,7 +1,7 @@
 // Package pulse lets members tell clients what they would otherwise poll for. It extends two of
 // etcd's streams. A client opts in with metadata, and the member answers in a protobuf field that
-// etcd does not define. etcd, proxies and earlier releases ignore the metadata, so every user of
-// this package must be able to poll. It must not if the answers are merely late; see [Tracker.Silence].
+// etcd does not define. etcd and proxies ignore the metadata, so every user of this package must be
+// able to poll. It must not if the answers are merely late; see [Tracker.Silence].
 //
 // # Beats and notices
 //

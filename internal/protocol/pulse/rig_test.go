@@ -26,7 +26,7 @@ import (
 type client struct {
 	*sdk.Client
 	tracker *pulse.Tracker
-	// old hides the client's requests for beats and audits, as a proxy or an earlier release does.
+	// old hides the client's requests for beats and audits, as a proxy or etcd does.
 	old bool
 	// cut makes the connections discard what they receive.
 	cut atomic.Bool

@@ -2,8 +2,8 @@
 // equals the store without downloading the keys.
 //
 // A client sends the gRPC metadata [Key] with the value [Version] in a count-only Range call. The
-// member returns the digest of the range in the response header of the same name. etcd, proxies and
-// earlier releases return none.
+// member returns the digest of the range in the response header of the same name. etcd and proxies
+// return none.
 package rangedigest
 
 import (

@@ -20,15 +20,8 @@ const Key = "muster-relayed"
 // the member would authenticate the caller as the user in the agent's client certificate.
 const NoToken = "anonymous"
 
-// Is reports whether an incoming call was relayed. Agents of release 0.3.0 send no mark, but their
-// calls for anonymous clients are recognized by the token.
-func Is(ctx context.Context) bool {
-	if len(metadata.ValueFromIncomingContext(ctx, Key)) > 0 {
-		return true
-	}
-	token := metadata.ValueFromIncomingContext(ctx, "token")
-	return len(token) > 0 && token[0] == NoToken
-}
+// Is reports whether an incoming call was relayed.
+func Is(ctx context.Context) bool { return len(metadata.ValueFromIncomingContext(ctx, Key)) > 0 }
 
 // DialOption returns an option that marks every unary call on a connection.
 func DialOption() grpc.DialOption {

@@ -4,7 +4,7 @@
 // leader and every watcher read it from the same event. It needs no put, and so works in a full
 // store. A registrar states the cause of its own removals with [WithCause]. A member marks the
 // deletes that bypass the registry's API with [MarkDelete] and [MarkTxn]. A deletion without a mark
-// is a deregistration, which is what clients of earlier releases send.
+// is a deregistration.
 package removal
 
 import (

@@ -1,9 +1,9 @@
 // Package kept defines the records with which a small service survives its agents.
 //
-// Shortly before the lease of a silent agent expires, the leader copies the agent's healthy instances
-// to /muster/v1/kept/<ns>/<svc>/<id>. The instances then expire as usual, so listings, sessions and
-// earlier releases are unaffected. A reader sends traffic to a kept instance only while it can connect
-// to it; see package catalog. The leader deletes the record when that must no longer happen.
+// Shortly before the lease of a silent agent expires, the leader copies the agent's healthy
+// instances to /muster/v1/kept/<ns>/<svc>/<id>. The instances then expire as usual, so listings and
+// sessions are unaffected. A reader sends traffic to a kept instance only while it can connect to
+// it; see package catalog. The leader deletes the record when that must no longer happen.
 package kept
 
 import (
@@ -35,11 +35,11 @@ type Record struct {
 	Until time.Time `json:"until"`
 	// History is the history ID of the cluster that wrote the record.
 	History string `json:"history,omitempty"`
-	// Displaced is set once others have replaced the instance, except in the lookups that select it by
-	// its tags or zone. Release 0.6.0 ignores the field.
+	// Displaced is set once others have replaced the instance, except in the lookups that select it
+	// by its tags or zone.
 	Displaced bool `json:"displaced,omitempty"`
 	// Replacements take the instance out of the lookups by tags or zone that one of them matches as
-	// a whole. Releases up to 0.7.0 ignore the field.
+	// a whole.
 	Replacements []Replacement `json:"replacements,omitempty"`
 }
 

@@ -56,7 +56,7 @@ type Cursor struct {
 	// Error explains why the replicator makes no progress.
 	Error string `json:"error,omitempty"`
 
-	// The fields below were added later. Earlier releases neither write nor read them.
+	// Cursors that early releases stored lack the fields below.
 
 	// Sum is a checksum of the replica's contents, as the replicator wrote them. The checksum is
 	// too short to reveal any stored value.

@@ -70,8 +70,8 @@ type Identity struct {
 	Cluster  uint64 `json:"cluster,string"`
 	ID       string `json:"id,omitempty"`
 	Revision int64  `json:"revision"`
-	// History is the history ID. Members of earlier releases report none, and cursors written by
-	// those releases have none.
+	// History is the history ID. etcd reports none, and cursors that early releases stored have
+	// none.
 	History historyid.ID `json:"history,omitzero"`
 }
 

@@ -35,9 +35,9 @@ func (c Cursor) State(now time.Time) string {
 	return StateCurrent
 }
 
-// Diverges reports whether the replica may have records that differ from the source. Earlier
-// releases write neither Sum nor Outdated. For a cursor from such a release, Diverges is true if
-// the link is postponing deletions because the source was replaced.
+// Diverges reports whether the replica may have records that differ from the source. Cursors that
+// early releases stored have neither Sum nor Outdated. For those, Diverges is true if the link is
+// postponing deletions because the source was replaced.
 func (c Cursor) Diverges() bool { return c.Outdated > 0 || c.Sum == nil && !c.Replaced.IsZero() }
 
 // Stale reports whether the replica has gone unconfirmed for too long, or was never complete.

@@ -37,8 +37,8 @@ func (c *Callers) registrant(ctx context.Context) string {
 }
 
 // checkRegistrant asks the cluster whether a user may read a prefix. It normally asks with the
-// agent's own credentials. It falls back to that user's credentials if the member runs an earlier
-// release, or if the agent's own user may not write the prefix, as an enrolled agent never may.
+// agent's own credentials. It falls back to that user's credentials if the server is etcd, or if
+// the agent's own user may not write the prefix, as an enrolled agent never may.
 func (c *Callers) checkRegistrant(ctx context.Context, user string, q Question) error {
 	var trailer metadata.MD
 	queryCtx := metadata.AppendToOutgoingContext(ctx, v3rpc.MayReadKey, q.Key, v3rpc.MayReadKey, sdk.PrefixEnd(q.Key))

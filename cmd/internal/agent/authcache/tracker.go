@@ -251,7 +251,7 @@ func (t *tracker) confirm(ctx context.Context) {
 	version, began := t.position(), time.Now()
 	r, err := t.readPatiently(ctx)
 	if status.Code(err) == codes.Unimplemented {
-		err = nil // the member runs a release that does not support authentication
+		err = nil // etcd 3.4 lacks AuthStatus
 	}
 
 	t.mu.Lock()

@@ -3,7 +3,6 @@ package etcdproxy
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"net"
 	"net/http"
 	"net/url"
@@ -11,7 +10,6 @@ import (
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 )
@@ -28,7 +26,7 @@ func (p *Proxy) listMembers(ctx context.Context, c caller, r *pb.MemberListReque
 	}
 
 	own := p.cfg.AdvertiseURL
-	if own == "" && p.listsItself(ctx, c, r, list.Members) {
+	if own == "" && p.listsItself(ctx, c, list.Members) {
 		own = calledURL(ctx)
 	}
 	if own != "" {
@@ -41,31 +39,18 @@ func (p *Proxy) listMembers(ctx context.Context, c caller, r *pb.MemberListReque
 
 // listsItself reports whether the caller gets the proxy's URL in place of those of the members.
 // Muster's own clients keep their endpoints, and use the list to describe and examine the members.
-func (p *Proxy) listsItself(ctx context.Context, c caller, r *pb.MemberListRequest, members []*pb.Member) bool {
+func (p *Proxy) listsItself(ctx context.Context, c caller, members []*pb.Member) bool {
 	switch {
 	case c.history != "": // only Muster's clients send history IDs
 		return false
 	case c.local: // local roles exist only at the agent
 		return true
-	case isEarlySDK(ctx, c, r):
-		return false
 	case p.cfg.ListSelf:
 		return true
 	}
 
 	hasTLS := func(m *pb.Member) bool { return slices.ContainsFunc(m.ClientURLs, isTLSURL) }
 	return !isTLSURL(calledURL(ctx)) && slices.ContainsFunc(members, hasTLS)
-}
-
-// isEarlySDK recognizes Muster's clients before 0.4.0, which send no history ID. They use grpc-go
-// 1.85 or later, and require a leader for exactly the linearizable lists. etcd's Go client sends
-// its API version, unless the program has replaced its interceptor; even then, it syncs its
-// endpoints with a linearizable list that requires no leader.
-func isEarlySDK(ctx context.Context, c caller, r *pb.MemberListRequest) bool {
-	var minor int
-	_, err := fmt.Sscanf(firstValue(ctx, "user-agent"), "grpc-go/1.%d", &minor)
-	return err == nil && minor >= 85 && !fromGateway(ctx) &&
-		firstValue(ctx, rpctypes.MetadataClientAPIVersionKey) == "" && r.Linearizable == c.needsLeader
 }
 
 func isTLSURL(u string) bool { return strings.HasPrefix(u, "https:") || strings.HasPrefix(u, "unixs:") }

@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"testing"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
@@ -47,25 +46,17 @@ func TestCalledURLIsTheOneThatTheClientDialed(t *testing.T) {
 func TestGRPCProxyListsTheMembersOnlyToMustersClients(t *testing.T) {
 	r := newRig(t)
 	r.proxy.cfg.ListSelf = true
-	const current = "1.85.0"
-	version, leader := rpctypes.MetadataClientAPIVersionKey, rpctypes.MetadataRequireLeaderKey
 	for name, c := range map[string]struct {
-		grpc               string
-		metadata           []string
-		linearizable, want bool
+		metadata []string
+		want     bool
 	}{
-		"the SDK":                        {current, []string{historyid.Key, historyid.Query}, false, false},
-		"member list of 0.3.0":           {current, []string{leader, "true"}, true, false},
-		"doctor of 0.3.0":                {current, nil, false, false},
-		"etcd 3.7":                       {current, []string{version, "3.7"}, true, true},
-		"etcd 3.7, requiring a leader":   {current, []string{version, "3.7", leader, "true"}, true, true},
-		"etcd 3.7, with own interceptor": {current, nil, true, true},
-		"etcd 3.3":                       {"1.26.0", nil, false, true},
+		"the SDK":  {[]string{historyid.Key, historyid.Query}, false},
+		"etcd 3.7": {[]string{rpctypes.MetadataClientAPIVersionKey, "3.7"}, true},
+		"etcd 3.3": {nil, true},
 	} {
-		md := metadata.Pairs(append(c.metadata, "user-agent", "grpc-go/"+c.grpc)...)
+		md := metadata.Pairs(c.metadata...)
 		ctx := peer.NewContext(metadata.NewIncomingContext(r.ctx, md), &peer.Peer{Addr: clientAddr{}})
-		request := &pb.MemberListRequest{Linearizable: c.linearizable}
-		if got := r.proxy.listsItself(ctx, r.proxy.callerOf(ctx), request, nil); got != c.want {
+		if got := r.proxy.listsItself(ctx, r.proxy.callerOf(ctx), nil); got != c.want {
 			t.Errorf("%s: the proxy lists itself = %v, want %v", name, got, c.want)
 		}
 	}

@@ -166,7 +166,7 @@ func (p *Proxy) writeWithBudget(ctx context.Context, c caller, method string, re
 
 // writeUnreserved sends a write without reserving memory for the reply. The member rejects the
 // write if it expects a large reply. The reply can still be large if the data has changed or the
-// member runs an older release.
+// server is etcd.
 //
 // If the member announces the reply's size, memory is reserved before the reply is received.
 // Otherwise the call takes a slot in p.receiving, receives the reply, and keeps the slot until

@@ -1,6 +1,6 @@
-// Package inspectproxy forwards requests for /v1/inspect from the agent's etcd endpoint to a member,
-// so that "muster ctl explain", "top" and "doctor" work where programs reach only the agent. It
-// uses HTTP because members of earlier releases would lack a new gRPC method.
+// Package inspectproxy forwards requests for /v1/inspect from the agent's etcd endpoint to a
+// member, so that "muster ctl explain", "top" and "doctor" work where programs reach only the
+// agent.
 //
 // # Invariants
 //

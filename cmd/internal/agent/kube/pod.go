@@ -75,7 +75,7 @@ func (p *pod) notePassedGates(previous *pod) {
 	p.PassedGates = nil
 	for _, gate := range p.Spec.ReadinessGates {
 		name := gate.ConditionType
-		// The state file of release 0.7.0 has only the conditions.
+		// A state file that release 0.7.0 stored has only the conditions.
 		before := previous != nil && (slices.Contains(previous.PassedGates, name) || previous.hasCondition(name))
 		if name != gateCondition && (before || p.hasCondition(name)) {
 			p.PassedGates = append(p.PassedGates, name)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"reflect"
 	"strings"
 
 	"github.com/musterhq/muster/recipes/queue"
@@ -85,30 +84,18 @@ func (c musterClient) Receive(ctx context.Context, ch Channel, handle func([]byt
 		})
 	}
 
-	t, from := topic.New(c.Client, ch.Name), topic.FromOldest()
+	t := topic.New(c.Client, ch.Name)
 	if ch.Kind == Cursor {
-		// Release 0.8.0 has no Consume, so its subscriber saves the cursor after each message.
-		if consume := reflect.ValueOf(t).MethodByName("Consume"); consume.IsValid() {
-			handler := func(_ context.Context, m topic.Message) error {
-				handle(m.Value)
-				return nil
-			}
-			args := []reflect.Value{reflect.ValueOf(ctx), reflect.ValueOf(cursor), reflect.ValueOf(handler)}
-			err, _ := consume.Call(args)[0].Interface().(error)
-			return err
-		}
-		from = topic.FromCursor(cursor)
+		return t.Consume(ctx, cursor, func(_ context.Context, m topic.Message) error {
+			handle(m.Value)
+			return nil
+		})
 	}
-	for m, err := range t.Subscribe(ctx, from) {
+	for m, err := range t.Subscribe(ctx, topic.FromOldest()) {
 		if err != nil {
 			return err
 		}
 		handle(m.Value)
-		if ch.Kind == Cursor {
-			if err := t.Save(ctx, cursor, m); err != nil {
-				return err
-			}
-		}
 	}
 	return nil
 }

@@ -63,7 +63,7 @@ func settingsError(err error) error {
 		return &failure{
 			code: exitError, text: message(err), cause: err,
 			hint: "rights and quotas need the root role; services and dns need access to /muster/v1/ and /skydns/; " +
-				"a role from 'role add --for auditor' can only preview, at members after 0.7.0",
+				"a role from 'role add --for auditor' can only preview",
 		}
 	}
 	return enrollmentError(err)

@@ -22,8 +22,8 @@ type serviceTiming struct {
 	slow map[string]time.Duration // by check ID, on the slowest instance
 	// awaited is the longest of all instances' times within maxAwaitedCheck.
 	awaited time.Duration
-	// unrecorded is true if an instance has checks but no timing. Either none of them is slow, or its
-	// agent is too old to say.
+	// unrecorded is true if an instance has checks but no timing. Only slow probing checks record
+	// one.
 	unrecorded bool
 }
 

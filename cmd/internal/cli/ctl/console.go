@@ -119,7 +119,7 @@ func (in *inspector) createLogin(ctx context.Context, endpoint string) (login co
 	case http.StatusForbidden:
 		return login, &failure{code: exitError, text: refusal.Text}
 	case http.StatusNotFound, http.StatusMethodNotAllowed:
-		return login, errors.New("this is an agent, etcd or a member of an earlier release")
+		return login, errors.New("this is an agent or etcd")
 	}
 	return login, refusal
 }

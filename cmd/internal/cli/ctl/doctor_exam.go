@@ -180,8 +180,6 @@ func (x examiner) examineMember(ctx context.Context, p *doctor.Member) string {
 	for _, u := range p.ClientURLs {
 		st, why, err := x.statusAt(ctx, u)
 		switch {
-		case x.statuses != x.client && isInvalidToken(err):
-			p.Error, p.Older = "the member's release requires a login, which needs a quorum", true
 		case err != nil:
 			p.Error, p.Stalled, p.Waits = rootCause(err), why.stalled, why.waits
 		case st.GetHeader().GetClusterId() != x.cluster:

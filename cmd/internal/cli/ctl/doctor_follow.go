@@ -136,7 +136,7 @@ func (f *follower) observe(list inspect.Problems, now time.Time) {
 	complete := !list.Stale && list.Summary.Kind != "cluster.unchecked" &&
 		!slices.ContainsFunc(list.Missing, func(p phrase.Phrase) bool { return p.Kind == "missing.registry" })
 	affected := map[string]bool{}
-	for _, service := range list.Down { // releases up to 0.6.0 name them only in the problems
+	for _, service := range list.Down {
 		affected[service] = true
 	}
 	down := maps.Clone(affected)

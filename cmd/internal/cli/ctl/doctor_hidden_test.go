@@ -6,10 +6,8 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cmd/internal/inspect"
-	"github.com/musterhq/muster/internal/diagnosis/doctor"
 	"github.com/musterhq/muster/internal/diagnosis/problem"
 	"github.com/musterhq/muster/internal/registry"
-	"github.com/musterhq/muster/sdk"
 )
 
 func TestDoctorCountsTheCriticalProblemsThatTheUserMayNotSee(t *testing.T) {
@@ -34,16 +32,6 @@ func TestDoctorCountsTheCriticalProblemsThatTheUserMayNotSee(t *testing.T) {
 		})
 	}
 	cases.Wait()
-
-	// With an earlier member, the number comes from the metrics. The list is empty for root too if
-	// the problem began after it was read.
-	v := &invocation{g: &globals{endpoints: []string{f.endpoint}, commandTimeout: inspect.Wait * 10}}
-	for user, want := range map[string]int{"ann": 1, "root": 0} {
-		in := &inspector{g: v.g, cfg: sdk.Config{Username: user, Password: user}}
-		if got := v.countHidden(t.Context(), in, &doctor.Exam{}, inspect.Problems{}); got == nil || *got != want {
-			t.Errorf("the metrics do not show %d hidden problems for %s", want, user)
-		}
-	}
 }
 
 func TestDoctorDoesNotSayThatAllIsWellWhileProblemsMayBeHidden(t *testing.T) {
@@ -52,12 +40,11 @@ func TestDoctorDoesNotSayThatAllIsWellWhileProblemsMayBeHidden(t *testing.T) {
 		list inspect.Problems
 		want string
 	}{
-		{inspect.Problems{Restricted: true, HiddenCritical: new(0)}, "All is well"},
-		{inspect.Problems{HiddenCritical: new(2)}, "Critical problems that your roles do not let you see: 2."},
-		{inspect.Problems{HiddenCritical: new(2), Problems: warning}, "The cluster itself is working. Problems that " +
+		{inspect.Problems{Restricted: true}, "All is well"},
+		{inspect.Problems{HiddenCritical: 2}, "Critical problems that your roles do not let you see: 2."},
+		{inspect.Problems{HiddenCritical: 2, Problems: warning}, "The cluster itself is working. Problems that " +
 			"need attention: 1.\nCritical problems"},
-		{inspect.Problems{HiddenCritical: new(2), Head: inspect.Head{Stale: true}}, "The check was incomplete.\nCrit"},
-		{inspect.Problems{Restricted: true}, "No problem was found, but the check was incomplete."},
+		{inspect.Problems{HiddenCritical: 2, Head: inspect.Head{Stale: true}}, "The check was incomplete.\nCrit"},
 	} {
 		d := diagnosis{summary: "All is well"}
 		d.addProblems(c.list, nil)

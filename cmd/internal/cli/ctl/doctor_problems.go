@@ -22,12 +22,7 @@ func (v *invocation) inspectorFor(e *doctor.Exam) *inspector {
 }
 
 func (v *invocation) fetchProblems(ctx context.Context, e *doctor.Exam) (inspect.Problems, error) {
-	in := v.inspectorFor(e)
-	list, err := in.problems(ctx)
-	if err == nil && list.HiddenCritical == nil {
-		list.HiddenCritical = v.countHidden(ctx, in, e, list)
-	}
-	return list, err
+	return v.inspectorFor(e).problems(ctx)
 }
 
 // problems returns all pages of a member's list of problems.
@@ -75,7 +70,7 @@ func (d *diagnosis) addProblems(list inspect.Problems, err error) {
 	const unchecked = "Services, hosts and queues were not checked: "
 	switch {
 	case errors.Is(err, errNoRoute):
-		d.gaps = append(d.gaps, unchecked+"the server is etcd, or a member or agent of Muster 0.3.0 or earlier.")
+		d.gaps = append(d.gaps, unchecked+"the server is etcd.")
 		return
 	case err != nil:
 		d.gaps = append(d.gaps, unchecked+message(err))
@@ -96,12 +91,7 @@ func (d *diagnosis) addProblems(list inspect.Problems, err error) {
 	if list.Stale {
 		d.gaps = append(d.gaps, "Services, hosts and queues were checked against the last known state of a member without a quorum.")
 	}
-	if list.HiddenCritical != nil {
-		d.HiddenCritical = *list.HiddenCritical
-	} else if list.Restricted {
-		d.gaps = append(d.gaps,
-			"The critical problems that you may not see were not counted, because no member's metrics could be read.")
-	}
+	d.HiddenCritical = list.HiddenCritical
 	if list.Restricted {
 		d.notes = append(d.notes,
 			"Only the services, hosts, queues, links and quotas that your roles may read were checked.")

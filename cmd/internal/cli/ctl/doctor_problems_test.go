@@ -80,10 +80,12 @@ func TestDoctorPrintsEachProblemOnce(t *testing.T) {
 		"trouble seen by a member": {diagnosis: diagnosis{Findings: staleLink}, list: list(silent), want: "listed cluster/silent/m2", absent: "All is well"},
 		"link found twice":         {diagnosis: diagnosis{Findings: staleLink}, list: list(link), want: "data centre eu", absent: "listed"},
 		"quota found twice":        {diagnosis: diagnosis{Quotas: fullQuota}, list: list(quota), want: "attention: 1.\na is full", absent: "listed"},
-		"quota on an old member":   {diagnosis: diagnosis{Quotas: fullQuota}, err: errNoRoute, want: "0.3.0 or earlier", absent: "All is well"},
-		"failed request":           {err: errors.New("timed out"), want: "were not checked: timed out", absent: "listed"},
-		"no quorum":                {list: inspect.Problems{Head: inspect.Head{Stale: true}}, want: "last known state", absent: "listed"},
-		"narrow role":              {list: inspect.Problems{Restricted: true}, want: "that your roles may read", absent: "listed"},
+		"quota at etcd": {
+			diagnosis: diagnosis{Quotas: fullQuota}, err: errNoRoute, want: "is etcd", absent: "All is well",
+		},
+		"failed request": {err: errors.New("timed out"), want: "were not checked: timed out", absent: "listed"},
+		"no quorum":      {list: inspect.Problems{Head: inspect.Head{Stale: true}}, want: "last known state", absent: "listed"},
+		"narrow role":    {list: inspect.Problems{Restricted: true}, want: "that your roles may read", absent: "listed"},
 	} {
 		c.summary = "All is well"
 		c.addProblems(c.list, c.err)

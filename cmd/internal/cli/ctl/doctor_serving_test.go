@@ -69,7 +69,7 @@ func TestDoctorVouchesOnlyForWhatItHasSeen(t *testing.T) {
 		"services":       {[]fault{list("<html>")}, 0, incomplete + "Services"},
 		"stale":          {[]fault{list(`{"stale": true}`)}, 0, incomplete + "Services"},
 		"no survey":      {[]fault{list(`{"summary": {"kind": "cluster.unchecked"}}`)}, 0, incomplete},
-		"partial survey": {[]fault{list(`{"missing": [{"kind": "missing.old", "text": "x"}]}`)}, 0, incomplete + "x"},
+		"partial survey": {[]fault{list(`{"missing": [{"kind": "missing.read", "text": "x"}]}`)}, 0, incomplete + "x"},
 		"tunnel":         {[]fault{tunnel, reports("serving")}, 0, well},
 		"tunnel, stuck":  {[]fault{tunnel, reports("not_serving")}, 1, stuck},
 		"tunnel, old":    {[]fault{tunnel, reports("")}, 0, incomplete + "No read through m3"},

@@ -42,8 +42,8 @@ func enrollmentError(err error) error {
 	switch status.Code(err) {
 	case codes.Unimplemented:
 		return &failure{
-			code: exitError, cause: err, text: "this endpoint does not support enrollment, or this part of it: it is an agent, or runs etcd or an older Muster release",
-			hint: "upgrade all members, and set --endpoints to a member",
+			code: exitError, cause: err, text: "this endpoint does not support enrollment: it is an agent or etcd",
+			hint: "set --endpoints to a member of Muster",
 		}
 	case codes.PermissionDenied:
 		return &failure{code: exitError, cause: err, text: message(err), hint: adviceAdministrators}

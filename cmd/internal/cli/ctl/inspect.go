@@ -43,7 +43,7 @@ var errNoRoute = errors.New("the server does not have this route")
 // get requests a route below /v1/inspect/, and decodes the response into answer. It tries the
 // endpoints in turn until one succeeds or returns a permanent error.
 func (in *inspector) get(ctx context.Context, route string, query url.Values, answer any) error {
-	var problems, outdated []string
+	var problems, lacking []string
 	for endpoint, err := range in.responding(ctx) {
 		if err == nil {
 			err = in.getFrom(ctx, endpoint, inspect.Path+route+"?"+query.Encode(), answer)
@@ -53,15 +53,15 @@ func (in *inspector) get(ctx context.Context, route string, query url.Values, an
 		}
 		problems = append(problems, endpoint+": "+err.Error())
 		if errors.Is(err, errNoRoute) {
-			outdated = append(outdated, endpoint)
+			lacking = append(lacking, endpoint)
 		}
 	}
-	if len(outdated) > 0 {
+	if len(lacking) > 0 {
 		return &failure{
 			code: exitConnection, cause: errNoRoute,
-			text: fmt.Sprintf("%s%s is not served at %s: the server is etcd, or a member or agent of an earlier Muster release",
-				inspect.Path, route, strings.Join(outdated, ", ")),
-			hint: "upgrade the members and the agent; if only the agent is old, set --endpoints to a member",
+			text: fmt.Sprintf("%s%s is not served at %s: the server is probably etcd",
+				inspect.Path, route, strings.Join(lacking, ", ")),
+			hint: "set --endpoints to a member or agent of Muster",
 		}
 	}
 	return &failure{

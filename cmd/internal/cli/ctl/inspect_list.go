@@ -143,7 +143,7 @@ type queueLine struct {
 	Delayed        int64        `json:"delayed"`
 	Dead           int64        `json:"dead"`
 	Consumers      int64        `json:"consumers"`
-	WaitingSeconds *float64     `json:"waiting_seconds,omitempty"` // members up to 0.7.0 omit it
+	WaitingSeconds *float64     `json:"waiting_seconds,omitempty"`
 	Holders        []holderLine `json:"holders"`
 }
 

@@ -78,8 +78,7 @@ func (v *invocation) localMembers(ctx context.Context) (*sdk.Client, *pb.MemberL
 	})
 }
 
-// isInvalidToken reports whether a member rejected the call's token. etcd and earlier releases do
-// so for a basicToken.
+// isInvalidToken reports whether a member rejected the call's token. etcd does so for a basicToken.
 func isInvalidToken(err error) bool {
 	if e, ok := errors.AsType[*sdk.Error](err); ok && e.Status != nil {
 		err = e.Status.Err()

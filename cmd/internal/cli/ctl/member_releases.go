@@ -12,8 +12,8 @@ func memberReleasesCommand(g *globals) *cobra.Command {
 		Use:   "releases",
 		Short: "Show the release of Muster that each member runs",
 		Long: `Show each member's ID, name and release of Muster. The version in 'endpoint status' is that of the
-etcd API instead. The release is unknown if the member does not respond, or if it or the member that
-serves the request runs release 0.3.0 or earlier. 'node list' shows the agents' releases.`,
+etcd API instead. The release is unknown if the member does not respond. 'node list' shows the
+agents' releases.`,
 		Example: `  muster ctl member releases`,
 		Args:    noArgs(g),
 		RunE: g.runForResult(releasesResult{}, func(ctx context.Context, v *invocation, _ []string) (result, error) {

@@ -140,8 +140,7 @@ func (r nodesResult) simple(t *text) {
 	}
 	t.heading(len(rows), header...)
 	for i, row := range rows {
-		// Earlier releases listed exactly the hosts with instances, and scripts may match whole
-		// lines.
+		// Scripts may match the whole line of a host with instances.
 		if r.Nodes[i].Instances > 0 {
 			row = row[:3]
 		}

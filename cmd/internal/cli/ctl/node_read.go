@@ -16,7 +16,7 @@ import (
 )
 
 // A hostReading holds the hosts as of one revision. It is read with etcd's API alone, so that the
-// node commands also work through an agent and with members of earlier releases.
+// node commands also work through an agent and with etcd.
 type hostReading struct {
 	hosts.Source
 	rev       int64

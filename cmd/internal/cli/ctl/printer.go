@@ -78,7 +78,7 @@ type text struct {
 	hex      bool
 	terminal bool // w is a terminal, which interprets control characters
 	// interactive is set if a person reads w and has chosen no format. Otherwise a script may be
-	// reading, so both output streams must stay as they were in earlier releases.
+	// reading, so both output streams must keep their form.
 	interactive bool
 	err         error
 	// headings, if not nil, gets the names of a list's columns.

@@ -169,7 +169,7 @@ oldest ready item. The age is accurate only if the producer's clock agrees with 
 clock.
 
 That age includes the item's delay. The formats json and fields also give the longest time for which
-an item has been ready, unless the server is etcd or Muster 0.7.0 or earlier.`,
+an item has been ready, unless the server is etcd.`,
 		Example: `  muster ctl queue stats mail
   muster ctl queue stats mail -w json`,
 		RunE: g.runPrinting(queueStatsResult{}, func(ctx context.Context, v *invocation, args []string) error {

@@ -166,8 +166,8 @@ func callQuota[Req any](ctx context.Context, v *invocation, method quotaMethod[R
 		return quotas, nil
 	case codes.Unimplemented:
 		return nil, &failure{
-			code: exitError, cause: err, text: "this endpoint does not support quotas: it runs etcd or an older Muster release",
-			hint: "upgrade all members first; if --endpoints points to an agent, upgrade the agent too",
+			code: exitError, cause: err, text: "this endpoint does not support quotas: it runs etcd",
+			hint: "set --endpoints to a member or agent of Muster",
 		}
 	case codes.PermissionDenied:
 		return nil, &failure{code: exitError, cause: err, text: message(err), hint: "only a user with the root role may set and remove quotas"}

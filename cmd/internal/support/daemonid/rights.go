@@ -46,7 +46,7 @@ func (id *Identity) followRights(ctx context.Context, client *sdk.Client, tracke
 		}
 	case ctx.Err() != nil || sdk.IsTransient(err) || errors.Is(err, sdk.ErrUnauthenticated):
 		return
-	default: // members of release 0.4.0 lack the method
+	default: // the member has refused
 		id.rights.Store(nil)
 	}
 	id.rightsAt = &s.AuthRevision

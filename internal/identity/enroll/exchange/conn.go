@@ -34,7 +34,7 @@ func (e strangerError) Error() string { return string(e) }
 const (
 	errForeign    strangerError = "the member belongs to another cluster, whose CA is different"
 	errPlaintext  strangerError = "the port does not use TLS: enrollment needs a cluster that was started with 'muster server --init', or adopted with 'muster pki adopt'"
-	errNoProtocol strangerError = "the server does not offer enrollment: upgrade it if it runs an older release, or enable enrollment with 'muster pki adopt'"
+	errNoProtocol strangerError = "the server does not offer enrollment: enable it with 'muster pki adopt'"
 )
 
 // IsStranger reports whether an error of [Probe] proves that the address is not the client port of

@@ -15,7 +15,7 @@ import (
 
 // A gRPC client normally learns the size of a message only by receiving it. A client with a memory
 // budget needs to reserve the memory before that, so it can ask a member to announce sizes in
-// advance. Older members ignore this request.
+// advance. etcd ignores this request.
 
 const (
 	// sizeKey is the metadata key that requests announcements, and the header that carries a

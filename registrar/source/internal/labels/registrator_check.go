@@ -85,7 +85,7 @@ func (a attributes) consulCheck(kind string) (map[string]any, error) {
 		if a[name] == "" {
 			continue
 		}
-		// Consul refuses forms such as 15 and 1d, but earlier releases of Muster accepted them.
+		// Consul refuses forms such as 15 and 1d, but running containers may have them.
 		d, err := parse.Duration(a[name])
 		if err != nil || d < 0 {
 			return nil, fmt.Errorf("SERVICE_%s: %.80q is not a duration: use a form such as 15s", strings.ToUpper(name), a[name])

@@ -21,11 +21,6 @@ function current(): { page: string; params: Record<string, string | undefined> }
   lastHash = location.hash || '#/'
   const [, page, query] = /^#?\/?([^?]*)(.*)$/s.exec(location.hash)!
   const params: Record<string, string | undefined> = Object.fromEntries(new URLSearchParams(query))
-  if (page === 'services' && params.view === 'nodes' && !params.service) {
-    // Earlier releases listed the hosts at this address.
-    history.replaceState(null, '', link('hosts', { dc: params.dc, q: params.q }))
-    return current()
-  }
   return { page: page || 'overview', params }
 }
 

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sort"
 	"strings"
+
+	"github.com/musterhq/muster/internal/files/textfile"
 )
 
 // This file recognizes what a web page, a chat or a merge leaves in a file. All of it is valid
@@ -19,7 +21,7 @@ func Explain(data []byte, err error) error {
 	if err == nil {
 		return nil
 	}
-	if _, syntax := parseLenient(data); syntax != nil {
+	if _, syntax := parseDocument(data); syntax != nil {
 		return err // Parse has explained it
 	}
 
@@ -31,7 +33,7 @@ func Explain(data []byte, err error) error {
 
 // findLeftover returns an Error for a leftover outside the values and comments of text, or nil.
 func findLeftover(text string) error {
-	text = strings.TrimPrefix(text, "\ufeff")
+	text = string(textfile.Decode([]byte(text)))
 	if line := findOutsideQuotes(text, conflictMarker); line > 0 {
 		return &Error{
 			Line: line, Problem: "the file contains a conflict marker from a merge",
@@ -64,7 +66,7 @@ var (
 func findOutsideQuotes(text string, pattern *regexp.Regexp) int {
 	const maxMatches = 10 // each costs a parse
 	for _, match := range pattern.FindAllStringIndex(text, maxMatches) {
-		_, err := parseStrict([]byte(text[:match[0]]))
+		_, err := parseDocument([]byte(text[:match[0]]))
 		if e := (*Error)(nil); !errors.As(err, &e) || e.Problem != unclosedQuote {
 			return 1 + strings.Count(text[:match[1]], "\n")
 		}
@@ -82,12 +84,12 @@ func findMisplacedSpace(text string) int {
 		return 0
 	}
 
-	meant, remaining := parseLenient([]byte(plain))
+	meant, remaining := parseDocument([]byte(plain))
 	lines := strings.SplitAfter(text, "\n")
 	// harms reports whether the file is worse if lines[:i+1] keep their non-breaking spaces.
 	harms := func(i int) bool {
 		mixed := strings.Join(lines[:i+1], "") + ordinarySpaces.Replace(strings.Join(lines[i+1:], ""))
-		got, err := parseLenient([]byte(mixed))
+		got, err := parseDocument([]byte(mixed))
 		if remaining != nil {
 			var first, later *Error
 			return errors.As(err, &first) && errors.As(remaining, &later) && first.Line < later.Line
@@ -99,7 +101,7 @@ func findMisplacedSpace(text string) int {
 	}
 
 	// Ordinary spaces may break the syntax, as they do before a key that must not be indented.
-	if v, err := parseLenient([]byte(text)); err == nil && remaining != nil {
+	if v, err := parseDocument([]byte(text)); err == nil && remaining != nil {
 		return v.findIndentedKey()
 	}
 	return 0

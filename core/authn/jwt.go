@@ -84,12 +84,7 @@ func (s *signer) readKeys(private, public string) error {
 		s.sign, s.verify = pem[0], pem[0]
 		return nil
 	}
-	for i, file := range [...]string{private, public} {
-		var err error
-		if pem[i], err = textfile.PEM(pem[i]); err != nil {
-			return fmt.Errorf("%s: %w", file, err)
-		}
-	}
+	pem[0], pem[1] = textfile.PEM(pem[0]), textfile.PEM(pem[1])
 	if private != "" {
 		key, err := s.parsePrivate(pem[0])
 		if err != nil {

@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"bytes"
 	"crypto/tls"
 	"errors"
 	"io"
@@ -10,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // caDir is a directory with a CA and the certificates that it has issued.
@@ -136,11 +139,15 @@ func TestFilesMayHaveAByteOrderMark(t *testing.T) {
 	if served, connected := handshake(t, m1, m1); served != nil || connected != nil {
 		t.Errorf("%v, %v", served, connected)
 	}
-	if err := os.WriteFile(f.path("m1.key"), []byte("\xff\xfe-\x00"), 0o600); err != nil {
-		t.Fatal(err)
+
+	wide := []byte("\xff\xfe")
+	for _, b := range bytes.TrimPrefix(must.Get(os.ReadFile(f.path("m1.key"))), []byte("\ufeff")) {
+		wide = append(wide, b, 0)
 	}
-	if _, err := Open(m1.cfg); err == nil || !strings.Contains(err.Error(), "m1.key: the file is saved as UTF-16") {
-		t.Error(err)
+	must.Do(t, os.WriteFile(f.path("m1.key"), wide, 0o600))
+	m1 = f.open(t, "m1", nil)
+	if served, connected := handshake(t, m1, m1); served != nil || connected != nil {
+		t.Errorf("with a key in UTF-16: %v, %v", served, connected)
 	}
 }
 

@@ -59,8 +59,10 @@ func (c *Config) JoinTokens() (tokens transport.Tokens, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("--join-token-file: %w", err)
 	}
-	if _, err := textfile.Unmark(b); err != nil && !c.hasData() {
-		return nil, fmt.Errorf("--join-token-file %s: %w", c.JoinTokenFile, err)
+	// The secrets are sent as they are stored, so UTF-16 would not match the same text in UTF-8.
+	isUTF16 := bytes.HasPrefix(b, []byte("\xff\xfe")) || bytes.HasPrefix(b, []byte("\xfe\xff"))
+	if isUTF16 && !c.hasData() {
+		return nil, fmt.Errorf("--join-token-file %s: %w", c.JoinTokenFile, textfile.ErrNotUTF8)
 	}
 	for line := range bytes.Lines(b) {
 		line = bytes.TrimSpace(line)

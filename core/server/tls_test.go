@@ -58,7 +58,7 @@ func TestNewClusterOnANetworkRequiresClientAuth(t *testing.T) {
 	}
 	for content, want := range map[string]string{
 		"\nx": "the first line is empty", "\xef\xbb\xbf\r\n": "the first line is empty", strings.Repeat("ä", 37): "has 74 bytes: use at most 72",
-		"\xff\xfep\x00": "save it as UTF-8", "p\xe4ssword": "not valid UTF-8: save it as UTF-8",
+		"\xff\xfep\x00w": "save it as UTF-8", "p\xe4ssword": "not valid UTF-8: save it as UTF-8",
 	} {
 		cfg.InitialRootPasswordFile = passwordFile(t, content)
 		if err := cfg.checkBootstrap(); err == nil || !strings.Contains(err.Error(), cfg.InitialRootPasswordFile) || !strings.Contains(err.Error(), want) {

@@ -202,12 +202,13 @@ func (j *job) readSource() ([]byte, error) {
 	if source.Untrusted != nil && len(j.Check)+len(j.Command) > 0 {
 		return nil, fmt.Errorf("%w: a template with a check or a command must be writable by root alone", source.Untrusted)
 	}
-	text, err := textfile.Unmark(source.Data)
+	text := textfile.Decode(source.Data)
 	// An empty file is usually the result of a full disk or a crash.
-	if err == nil && len(bytes.Trim(text, " \t\r\n\x00")) == 0 {
-		err = fmt.Errorf("%s is empty: restore it, or write {{/* empty */}} in it to render an empty file", j.Source)
+	if len(bytes.Trim(text, " \t\r\n\x00")) == 0 {
+		return nil, fmt.Errorf("%s is empty: restore it, or write {{/* empty */}} in it to render an empty file",
+			j.Source)
 	}
-	return text, err
+	return text, nil
 }
 
 // numericID returns the ID of a user or group given by name or number, or -1 if name is empty.

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/prometheus/procfs"
 )
 
 func TestTheLargestFleetHasTheStatedShape(t *testing.T) {
@@ -102,11 +104,15 @@ go_goroutines 7
 
 func TestOnlyADisturbedTimeIsInconclusive(t *testing.T) {
 	t.Parallel()
-	at := func(seconds int, stat string) reading {
-		return reading{at: time.Unix(int64(seconds), 0), servers: []time.Duration{time.Duration(seconds) * time.Second / 2}, machine: parseMachineTimes(stat + "\ncpu0 0 0 0 0 0 0 0 0 0 0\ncpu1 0 0 0 0 0 0 0 0 0 0\nintr 1 2 3 4 5 6 7 8 9\n")}
+	at := func(seconds int, times procfs.CPUStat) reading {
+		return reading{
+			at: time.Unix(int64(seconds), 0), servers: []time.Duration{time.Duration(seconds) * time.Second / 2},
+			machine: machineTimesOf(procfs.Stat{CPUTotal: times, CPU: map[int64]procfs.CPUStat{0: {}, 1: {}}}),
+		}
 	}
-	start := at(0, "cpu  0 0 0 0 0 0 0 0 0 0")
-	calm, saturated := between(start, at(10, "cpu  600 0 400 900 100 0 0 0 0 0")), between(start, at(10, "cpu  1500 0 200 100 0 0 100 100 0 0"))
+	start := at(0, procfs.CPUStat{})
+	calm := between(start, at(10, procfs.CPUStat{User: 6, System: 4, Idle: 9, Iowait: 1}))
+	saturated := between(start, at(10, procfs.CPUStat{User: 15, System: 2, Idle: 1, SoftIRQ: 1, Steal: 1}))
 	if calm.busy != 1 || calm.serverCores() != 0.5 || saturated.busy != 1.9 {
 		t.Errorf("calm: %v; saturated: %v", calm, saturated)
 	}
@@ -194,11 +200,11 @@ func TestScanPortsFindsEachPortOnce(t *testing.T) {
 }
 
 func TestServersGetTheFirstAllowedCores(t *testing.T) {
-	if first, others, err := splitCores("1,4-6", 2); first != "1,4" || others != "5,6" || err != nil {
+	if first, others, err := splitCores([]int{1, 4, 5, 6}, 2); first != "1,4" || others != "5,6" || err != nil {
 		t.Errorf("got %q, %q, %v", first, others, err)
 	}
 	for _, n := range []int{-1, 2} {
-		if _, _, err := splitCores("0-1", n); err == nil {
+		if _, _, err := splitCores([]int{0, 1}, n); err == nil {
 			t.Errorf("%d of 2 cores were accepted", n)
 		}
 	}

@@ -9,11 +9,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/prometheus/procfs"
 
 	"github.com/musterhq/muster/internal/load/process"
 	"github.com/musterhq/muster/internal/testutil/program"
@@ -154,16 +154,11 @@ func (c *child) resident() (float64, error) {
 
 // blockWrites returns the bytes that the process has caused to be written to block devices. It does
 // not include the file system's own journal.
-func (c *child) blockWrites() (n int64, err error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", c.pid()))
-	for line := range strings.Lines(string(b)) {
-		name, text, _ := strings.Cut(strings.TrimSpace(line), ": ")
-		switch value, _ := strconv.ParseInt(text, 10, 64); name {
-		case "write_bytes":
-			n += value
-		case "cancelled_write_bytes":
-			n -= value
-		}
+func (c *child) blockWrites() (int64, error) {
+	p, err := procfs.NewProc(c.pid())
+	if err != nil {
+		return 0, err
 	}
-	return n, err
+	stats, err := p.IO()
+	return int64(stats.WriteBytes) - stats.CancelledWriteBytes, err
 }

@@ -2,27 +2,17 @@ package fleet
 
 import (
 	"fmt"
-	"os"
 	"strconv"
 	"strings"
+
+	"github.com/musterhq/muster/internal/load/process"
 )
 
 // splitCores returns lists for taskset: the first n of the allowed cores, and the others.
-func splitCores(allowed string, n int) (first, others string, err error) {
+func splitCores(allowed []int, n int) (first, others string, err error) {
 	var cores []string
-	for part := range strings.SplitSeq(allowed, ",") {
-		from, to, isRange := strings.Cut(part, "-")
-		if !isRange {
-			to = from
-		}
-		low, err1 := strconv.Atoi(from)
-		high, err2 := strconv.Atoi(to)
-		if err1 != nil || err2 != nil {
-			return "", "", fmt.Errorf("cannot parse the list of cores %q", allowed)
-		}
-		for core := low; core <= high; core++ {
-			cores = append(cores, strconv.Itoa(core))
-		}
+	for _, core := range allowed {
+		cores = append(cores, strconv.Itoa(core))
 	}
 	if n < 1 || n >= len(cores) {
 		return "", "", fmt.Errorf("--server-cores must be positive and leave one of the %d cores to the hosts", len(cores))
@@ -35,12 +25,10 @@ func (o *options) assignCores() error {
 	if o.serverCores == 0 {
 		return nil
 	}
-	status, err := os.ReadFile("/proc/self/status")
+	allowed, err := process.Cores()
 	if err != nil {
 		return err
 	}
-	_, allowed, _ := strings.Cut(string(status), "Cpus_allowed_list:\t")
-	allowed, _, _ = strings.Cut(allowed, "\n")
 	o.coresOfServers, o.coresOfHosts, err = splitCores(allowed, o.serverCores)
 	return err
 }

@@ -7,10 +7,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/prometheus/procfs"
 
 	"github.com/musterhq/muster/internal/load/process"
 )
@@ -49,25 +50,10 @@ type reading struct {
 
 type machineTimes struct{ busy, total, cores float64 }
 
-// parseMachineTimes parses /proc/stat.
-func parseMachineTimes(stat string) (m machineTimes) {
-	const idle, iowait, steal = 3, 4, 7
-	for line := range strings.Lines(stat) {
-		switch fields := strings.Fields(line); {
-		case len(fields) <= steal+1 || !strings.HasPrefix(line, "cpu"):
-		case fields[0] != "cpu":
-			m.cores++
-		default:
-			for i, field := range fields[1 : steal+2] {
-				ticks, _ := strconv.ParseFloat(field, 64)
-				m.total += ticks
-				if i != idle && i != iowait {
-					m.busy += ticks
-				}
-			}
-		}
-	}
-	return m
+func machineTimesOf(stat procfs.Stat) machineTimes {
+	t := stat.CPUTotal
+	busy := t.User + t.Nice + t.System + t.IRQ + t.SoftIRQ + t.Steal
+	return machineTimes{busy: busy, total: busy + t.Idle + t.Iowait, cores: float64(len(stat.CPU))}
 }
 
 // readTimes fills in the times, which cost nothing to read.
@@ -82,11 +68,15 @@ func (f *fleet) readTimes(r *reading) error {
 	for _, a := range slices.Concat(f.real, f.probes) {
 		r.agents += a.cpu()
 	}
-	stat, err := os.ReadFile("/proc/stat")
+	proc, err := procfs.NewDefaultFS()
 	if err != nil {
 		return err
 	}
-	r.machine = parseMachineTimes(string(stat))
+	stat, err := proc.Stat()
+	if err != nil {
+		return err
+	}
+	r.machine = machineTimesOf(stat)
 	r.driver, err = process.CPU(os.Getpid())
 	return err
 }
@@ -142,7 +132,7 @@ func between(before, after reading) *window {
 		w.servers = append(w.servers, cores(before.servers[i], after.servers[i]))
 	}
 	w.generators, w.agents, w.driver = cores(before.generators, after.generators), cores(before.agents, after.agents), cores(before.driver, after.driver)
-	w.busy = w.cores * (after.machine.busy - before.machine.busy) / max(after.machine.total-before.machine.total, 1)
+	w.busy = w.cores * (after.machine.busy - before.machine.busy) / max(after.machine.total-before.machine.total, 0.01)
 	return w
 }
 

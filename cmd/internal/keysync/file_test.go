@@ -114,7 +114,7 @@ func TestBadFilesAreRefusedWithoutQuotingAValue(t *testing.T) {
 		"secret\n":                            "not an export",
 		"muster-export 2\n":                   `version "2"`,
 		"muster-export 1\nend\n":              "line 2: expected the prefix",
-		"\xff\xfem\x00":                       "UTF-16",
+		"\xff\xfem":                           "not valid UTF-8",
 		file("\"a\" = \"secret\xe9\""):        "line 3: the file is not valid UTF-8",
 		file(`"a" = secret`):                  "line 3: a value must be",
 		file(`"a" = "secret" "secret"`):       "line 3: a value must be",

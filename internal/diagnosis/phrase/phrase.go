@@ -9,11 +9,12 @@ import (
 	"embed"
 	"encoding/json"
 	"fmt"
-	"math"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/dustin/go-humanize"
 
 	"github.com/musterhq/muster/internal/base/clip"
 )
@@ -84,21 +85,7 @@ func format(value any) string {
 }
 
 // Bytes formats a size in decimal units, as etcdctl does.
-func Bytes(n int64) string {
-	if n < 10 {
-		return fmt.Sprintf("%d B", n)
-	}
-	size, unit := float64(n), 0
-	units := []string{"B", "kB", "MB", "GB", "TB", "PB", "EB"}
-	for size >= 1000 {
-		size /= 1000
-		unit++
-	}
-	if size = math.Floor(size*10+0.5) / 10; size < 10 {
-		return fmt.Sprintf("%.1f %s", size, units[unit])
-	}
-	return fmt.Sprintf("%.0f %s", size, units[unit])
-}
+func Bytes(n int64) string { return humanize.Bytes(uint64(max(n, 0))) }
 
 // BinaryBytes formats a size in binary units such as MiB, which are the usual units of a quota.
 func BinaryBytes(n int64) string {

@@ -155,10 +155,7 @@ func newTransport(endpoint *url.URL, caFile string) (*http.Transport, error) {
 	if endpoint.Scheme != "https" {
 		return nil, errors.New("--s3-cacert has no effect without TLS: start --s3-endpoint with https://")
 	}
-	pem, err := os.ReadFile(caFile)
-	if err == nil {
-		pem, err = textfile.PEM(pem)
-	}
+	pem, err := textfile.ReadPEM(caFile)
 	if err != nil {
 		return nil, fmt.Errorf("--s3-cacert: %w", err)
 	}

@@ -6,8 +6,8 @@ import (
 )
 
 func TestAnIndentedPEMBlockIsFound(t *testing.T) {
-	b, err := PEM([]byte("\ufeff\r\n  -----BEGIN X----- \r\n  aGk= \r\n  -----END X----- \r\n"))
-	if block, _ := pem.Decode(b); err != nil || block == nil || string(block.Bytes) != "hi" {
-		t.Errorf("got %v, %v", block, err)
+	b := PEM([]byte("\ufeff\r\n  -----BEGIN X----- \r\n  aGk= \r\n  -----END X----- \r\n"))
+	if block, _ := pem.Decode(b); block == nil || string(block.Bytes) != "hi" {
+		t.Errorf("got %v", block)
 	}
 }

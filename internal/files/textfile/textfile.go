@@ -1,6 +1,6 @@
-// Package textfile reads UTF-8 text files with or without a byte order mark and with any line
-// endings. It rejects other encodings, with an error that explains how to fix the file, rather than
-// misreading them.
+// Package textfile reads text files with any line endings. They are UTF-8, or UTF-16 with a byte
+// order mark. It rejects other encodings, with an error that explains how to fix the file, rather
+// than misreading them.
 package textfile
 
 import (
@@ -13,45 +13,38 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	xunicode "golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
-// Errors for files in an unsupported encoding. Callers prefix them with the file name.
-var (
-	ErrUTF16   = errors.New("the file is saved as UTF-16 (called Unicode on Windows): save it as UTF-8")
-	ErrNotUTF8 = errors.New("the file is not valid UTF-8: save it as UTF-8")
-)
+// ErrNotUTF8 is the error for a file in an unsupported encoding. Callers prefix it with the file name.
+var ErrNotUTF8 = errors.New("the file is not valid UTF-8: save it as UTF-8")
 
-const utf8Mark = "\xef\xbb\xbf"
-
-// Unmark removes a UTF-8 byte order mark and rejects a UTF-16 one. It does not validate the rest,
-// so it suits formats such as PEM, which allow arbitrary bytes between their ASCII lines.
-func Unmark(b []byte) ([]byte, error) {
-	if bytes.HasPrefix(b, []byte("\xff\xfe")) || bytes.HasPrefix(b, []byte("\xfe\xff")) {
-		return nil, ErrUTF16
-	}
-	return bytes.TrimPrefix(b, []byte(utf8Mark)), nil
+// Decode converts b from the encoding that its byte order mark names to UTF-8 without a mark. It
+// validates nothing, so it suits formats such as PEM, which allow arbitrary bytes between their ASCII
+// lines. Invalid UTF-16 becomes U+FFFD.
+func Decode(b []byte) []byte {
+	text, _, _ := transform.Bytes(xunicode.BOMOverride(transform.Nop), b) // neither transformer fails
+	return text
 }
 
-// Text validates b and returns it without a byte order mark and with \n as the line ending.
+// IsGarbled reports whether decoded text shows signs of a wrong encoding: invalid UTF-8, U+FFFD, or
+// the NUL bytes of UTF-16 without a mark. Such a password is not the one that its owner would type.
+func IsGarbled(text string) bool { return strings.ContainsAny(text, "\x00\uFFFD") }
+
+// Text decodes and validates b, and returns it with \n as the line ending.
 func Text(b []byte) (string, error) {
-	b, err := Unmark(b)
-	if err != nil {
-		return "", err
+	text := strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(Decode(b)))
+	if utf8.Valid(b) && bytes.IndexByte(b, 0) < 0 { // any U+FFFD is then the author's
+		return text, nil
 	}
-	if bytes.IndexByte(b, 0) >= 0 { // ASCII encoded as UTF-16 contains NUL bytes
-		return "", ErrUTF16
-	}
-	if !utf8.Valid(b) {
-		line := 1
-		for l := range bytes.Lines(b) {
-			if !utf8.Valid(l) {
-				break
-			}
-			line++
+	for i, line := range strings.Split(text, "\n") {
+		if IsGarbled(line) {
+			return "", fmt.Errorf("line %d: %w", i+1, ErrNotUTF8)
 		}
-		return "", fmt.Errorf("line %d: %w", line, ErrNotUTF8)
 	}
-	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(b)), nil
+	return text, nil
 }
 
 // Read returns the contents of the named file, normalized as by [Text].
@@ -77,11 +70,8 @@ func TrimLines(text string) string {
 	return strings.Join(lines, "\n")
 }
 
-// PEM is like [Unmark], but also trims the lines, because a decoder ignores an indented block.
-func PEM(b []byte) ([]byte, error) {
-	b, err := Unmark(b)
-	return []byte(TrimLines(string(b))), err
-}
+// PEM is like [Decode], but also trims the lines, because a decoder ignores an indented block.
+func PEM(b []byte) []byte { return []byte(TrimLines(string(Decode(b)))) }
 
 // ReadPEM returns the contents of the named file, normalized as by [PEM].
 func ReadPEM(name string) ([]byte, error) {
@@ -89,10 +79,7 @@ func ReadPEM(name string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if b, err = PEM(b); err != nil {
-		return nil, fmt.Errorf("%s: %w", name, err)
-	}
-	return b, nil
+	return PEM(b), nil
 }
 
 // Certificates returns the certificates in the named PEM file. It skips the blocks that it cannot

@@ -1,18 +1,15 @@
 package process
 
 import (
-	"bufio"
-	"bytes"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"runtime"
-	"strconv"
-	"strings"
+	"slices"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -31,31 +28,28 @@ func CPU(pid int) (time.Duration, error) {
 // Ticks returns the user and kernel CPU time of a process in clock ticks of 10 ms. It is only
 // precise enough to compute ratios over long runs.
 func Ticks(pid int) (user, kernel uint64, err error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	stat, err := read(pid, procfs.Proc.Stat)
+	return uint64(stat.UTime), uint64(stat.STime), err
+}
+
+// read returns one of a process's files under /proc.
+func read[T any](pid int, file func(procfs.Proc) (T, error)) (content T, err error) {
+	p, err := procfs.NewProc(pid)
+	if err == nil {
+		content, err = file(p)
+	}
 	if err != nil {
-		return 0, 0, fmt.Errorf("cannot read the CPU time of process %d: %w", pid, err)
+		return content, fmt.Errorf("cannot examine process %d: %w", pid, err)
 	}
-	// The command name is in parentheses and may contain any character.
-	fields := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
-	if len(fields) < 13 {
-		return 0, 0, fmt.Errorf("cannot read the CPU time of process %d: too few fields in stat file %q", pid, b)
-	}
-	user, err = strconv.ParseUint(fields[11], 10, 64)
-	kernel, kernelErr := strconv.ParseUint(fields[12], 10, 64)
-	return user, kernel, errors.Join(err, kernelErr)
+	return content, nil
 }
 
 // WakeUps returns the number of voluntary context switches of a process's live threads.
 func WakeUps(pid int) (total int64, err error) {
-	threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
+	threads, err := procfs.AllThreads(pid)
 	for _, thread := range threads {
-		// The read fails if the thread has exited.
-		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%s/status", pid, thread.Name()))
-		_, count, _ := strings.Cut(string(status), "\nvoluntary_ctxt_switches:")
-		var n int64
-		if _, err := fmt.Sscan(count, &n); err == nil {
-			total += n
-		}
+		status, _ := thread.NewStatus() // fails if the thread has exited
+		total += int64(status.VoluntaryCtxtSwitches)
 	}
 	return total, err
 }
@@ -65,32 +59,11 @@ type Memory struct{ Resident, Peak int64 }
 
 // MemoryOf returns the memory use of a process.
 func MemoryOf(pid int) (Memory, error) {
-	var m Memory
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		return m, fmt.Errorf("cannot read the memory use of process %d: %w", pid, err)
+	status, err := read(pid, procfs.Proc.NewStatus)
+	if err == nil && status.VmRSS == 0 {
+		err = fmt.Errorf("cannot read the memory use of process %d: the process has exited", pid)
 	}
-	for line := range bytes.Lines(b) {
-		name, value, _ := strings.Cut(string(line), ":")
-		var into *int64
-		switch name {
-		case "VmRSS":
-			into = &m.Resident
-		case "VmHWM":
-			into = &m.Peak
-		default:
-			continue
-		}
-		kb, err := strconv.ParseInt(strings.TrimSuffix(strings.TrimSpace(value), " kB"), 10, 64)
-		if err != nil {
-			return m, fmt.Errorf("cannot read the memory use of process %d: invalid line %q: %w", pid, line, err)
-		}
-		*into = kb << 10
-	}
-	if m.Resident == 0 {
-		return m, fmt.Errorf("cannot read the memory use of process %d: the process has exited", pid)
-	}
-	return m, nil
+	return Memory{Resident: int64(status.VmRSS), Peak: int64(status.VmHWM)}, err
 }
 
 // ResetPeak resets the peak memory of a process to its current resident size.
@@ -103,47 +76,36 @@ var ErrNoListener = errors.New("no process found")
 
 // Listener returns the ID of the local process that listens on a TCP port.
 func Listener(port int) (pid int, err error) {
+	proc, err := procfs.NewDefaultFS()
+	if err != nil {
+		return 0, err
+	}
+	v4, err := proc.NetTCP() //nolint:staticcheck // netlink is not worth a dependency for one scan
+	if err != nil {
+		return 0, err
+	}
+	v6, _ := proc.NetTCP6() //nolint:staticcheck // likewise; the table is absent without IPv6
 	sockets := map[string]bool{}
-	for _, table := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
-		if err := listening(table, port, sockets); err != nil && !errors.Is(err, os.ErrNotExist) {
-			return 0, err
+	for _, s := range slices.Concat(v4, v6) {
+		if s.St == unix.BPF_TCP_LISTEN && int(s.LocalPort) == port {
+			sockets[fmt.Sprintf("socket:[%d]", s.Inode)] = true
 		}
 	}
 	if len(sockets) == 0 {
 		return 0, fmt.Errorf("port %d: %w: the port has no listener", port, ErrNoListener)
 	}
-	fds, err := filepath.Glob("/proc/[0-9]*/fd/*")
+
+	all, err := proc.AllProcs()
 	if err != nil {
 		return 0, err
 	}
-	for _, fd := range fds {
-		// Readlink fails for descriptors that have been closed or belong to other users.
-		if target, err := os.Readlink(fd); err == nil && sockets[target] {
-			return strconv.Atoi(strings.Split(fd, "/")[2])
+	for _, p := range all {
+		targets, _ := p.FileDescriptorTargets() // fails for the processes of other users
+		if slices.ContainsFunc(targets, func(target string) bool { return sockets[target] }) {
+			return p.PID, nil
 		}
 	}
 	return 0, fmt.Errorf("port %d: %w: the listener belongs to another user", port, ErrNoListener)
-}
-
-// listening scans a socket table under /proc/net for the sockets that listen on the given port, and
-// adds them to the map argument. The map's keys have the same form as the link targets in
-// /proc/*/fd.
-func listening(table string, port int, sockets map[string]bool) error {
-	f, err := os.Open(table)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	suffix := fmt.Sprintf(":%04X", port)
-	lines := bufio.NewScanner(f)
-	for lines.Scan() {
-		const local, state, inode, listen = 1, 3, 9, "0A"
-		fields := strings.Fields(lines.Text())
-		if len(fields) > inode && fields[state] == listen && strings.HasSuffix(fields[local], suffix) {
-			sockets["socket:["+fields[inode]+"]"] = true
-		}
-	}
-	return lines.Err()
 }
 
 // Cores returns the cores on which this process may run.

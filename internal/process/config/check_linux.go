@@ -1,16 +1,13 @@
 package config
 
 import (
-	"encoding/binary"
-	"encoding/hex"
-	"fmt"
 	"net"
 	"os"
 	"os/user"
 	"slices"
 	"strconv"
-	"strings"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -23,27 +20,16 @@ func isTaken(at *net.TCPAddr) bool {
 	if packaged, err := user.Lookup("muster"); err == nil && os.Geteuid() == 0 {
 		own = append(own, packaged.Uid)
 	}
-	const local, state, uid, listening = 1, 3, 7, "0A"
-	for _, table := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
-		text, _ := os.ReadFile(table) // without a table, no port counts as taken
-		for line := range strings.Lines(string(text)) {
-			fields := strings.Fields(line)
-			if len(fields) <= uid || fields[state] != listening || slices.Contains(own, fields[uid]) {
-				continue
-			}
-			if digits, ok := strings.CutSuffix(fields[local], fmt.Sprintf(":%04X", at.Port)); ok && overlaps(at.IP, kernelIP(digits)) {
-				return true
-			}
+
+	// Without a table, no port counts as taken.
+	proc, _ := procfs.NewDefaultFS()
+	v4, _ := proc.NetTCP()  //nolint:staticcheck // netlink is not worth a dependency for one scan
+	v6, _ := proc.NetTCP6() //nolint:staticcheck // likewise
+	for _, s := range slices.Concat(v4, v6) {
+		isOthers := s.St == unix.BPF_TCP_LISTEN && !slices.Contains(own, strconv.FormatUint(s.UID, 10))
+		if isOthers && int(s.LocalPort) == at.Port && overlaps(at.IP, s.LocalAddr) {
+			return true
 		}
 	}
 	return false
-}
-
-// kernelIP parses an address in /proc/net, which consists of 32-bit words in the host's byte order.
-func kernelIP(digits string) net.IP {
-	ip, _ := hex.DecodeString(digits) // an invalid address equals none
-	for i := 0; i+4 <= len(ip); i += 4 {
-		binary.NativeEndian.PutUint32(ip[i:], binary.BigEndian.Uint32(ip[i:]))
-	}
-	return ip
 }

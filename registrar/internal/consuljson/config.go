@@ -32,10 +32,7 @@ var ErrNoDefinition = errors.New(`the file defines no service: use Consul's form
 
 // SplitConfig decodes a configuration file. As in Consul, an HCL file may also contain JSON.
 func SplitConfig(data []byte, isHCL bool) (file ConfigFile, err error) {
-	text, err := textfile.Unmark(data)
-	if err != nil {
-		return file, err
-	}
+	text := textfile.Decode(data)
 	var tree map[string]any
 	trimmed := bytes.TrimSpace(text)
 	if isHCL = isHCL && !bytes.HasPrefix(trimmed, []byte("{")); isHCL {

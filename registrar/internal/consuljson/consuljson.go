@@ -99,10 +99,7 @@ var freeText = regexp.MustCompile(`(?im)"?\b(?:meta|node_meta|header)"?\s*[:=]?\
 // CheckedServices returns the IDs of the services to which a file's checks refer. It also works on
 // HCL and on invalid JSON. It skips comments and metadata.
 func CheckedServices(data []byte) (ids []string) {
-	if text, err := textfile.Unmark(data); err == nil {
-		data = text
-	}
-	data = freeText.ReplaceAll(data, []byte("$1"))
+	data = freeText.ReplaceAll(textfile.Decode(data), []byte("$1"))
 	for _, match := range regexp.MustCompile(`(?i)\bservice_?id"?\s*[:=]\s*"([^"]+)"`).FindAllSubmatch(data, -1) {
 		ids = append(ids, string(match[1]))
 	}
@@ -111,10 +108,7 @@ func CheckedServices(data []byte) (ids []string) {
 
 // Unmarshal is like json.Unmarshal, but returns user-friendly errors.
 func Unmarshal(data []byte, into any) error {
-	data, badEncoding := textfile.Unmark(data)
-	if badEncoding != nil {
-		return badEncoding
-	}
+	data = textfile.Decode(data)
 	err := json.Unmarshal(data, into)
 	if e, ok := errors.AsType[*json.SyntaxError](err); ok {
 		line := 1 + bytes.Count(data[:e.Offset], []byte("\n"))

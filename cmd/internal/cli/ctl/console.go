@@ -181,7 +181,7 @@ func (in *inspector) requiresCertificate(ctx context.Context, base string) bool 
 // findIssuer returns the certificate in a PEM file that signed leaf, or nil.
 func findIssuer(file string, leaf *x509.Certificate) *x509.Certificate {
 	rest, _ := os.ReadFile(file) // without the file, the notes name no CA
-	rest, _ = textfile.PEM(rest)
+	rest = textfile.PEM(rest)
 	for block, rest := pem.Decode(rest); block != nil; block, rest = pem.Decode(rest) {
 		if ca, err := x509.ParseCertificate(block.Bytes); err == nil && leaf.CheckSignatureFrom(ca) == nil {
 			return ca

@@ -84,8 +84,12 @@ func TestDoctorPrintsEachProblemOnce(t *testing.T) {
 			diagnosis: diagnosis{Quotas: fullQuota}, err: errNoRoute, want: "is etcd", absent: "All is well",
 		},
 		"failed request": {err: errors.New("timed out"), want: "were not checked: timed out", absent: "listed"},
-		"no quorum":      {list: inspect.Problems{Head: inspect.Head{Stale: true}}, want: "last known state", absent: "listed"},
-		"narrow role":    {list: inspect.Problems{Restricted: true}, want: "that your roles may read", absent: "listed"},
+		"no quorum": {
+			list: inspect.Problems{Head: inspect.Head{Stale: true}}, want: "last known state", absent: "listed",
+		},
+		"narrow role": {
+			list: inspect.Problems{Restricted: true}, want: "that your roles may read", absent: "listed",
+		},
 	} {
 		c.summary = "All is well"
 		c.addProblems(c.list, c.err)

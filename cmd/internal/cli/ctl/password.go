@@ -14,6 +14,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/musterhq/muster/cmd/internal/support/terminal"
+	"github.com/musterhq/muster/internal/files/textfile"
 )
 
 // askPassword prompts for the password of --user.
@@ -50,8 +51,11 @@ func AskSecret(stdin io.Reader, in *bufio.Reader, out io.Writer, prompt string) 
 	if err != nil && (!errors.Is(err, io.EOF) || line == "") {
 		return "", err
 	}
-	// strip a byte order mark
-	return strings.TrimRight(strings.TrimPrefix(line, "\uFEFF"), "\r\n"), nil
+	line = strings.TrimRight(string(textfile.Decode([]byte(line))), "\r\n")
+	if strings.Contains(line, "\uFFFD") { // other bytes may be those of an export's passphrase
+		return "", fmt.Errorf("standard input: %w", textfile.ErrNotUTF8)
+	}
+	return line, nil
 }
 
 // readRawLine reads a line from a terminal in raw mode, with the usual editing keys. It replaces

@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/base/termescape"
+	"github.com/musterhq/muster/internal/files/textfile"
 )
 
 func userCommand(g *globals) *cobra.Command {
@@ -222,14 +223,13 @@ func newPassword(v *invocation, user string, interactive bool) (string, error) {
 	if !interactive {
 		var word string
 		_, err := fmt.Fscan(v.in, &word)
-		if word = strings.TrimPrefix(word, "\uFEFF"); word == "" { // strip a byte order mark
+		if word = string(textfile.Decode([]byte(word))); word == "" {
 			return "", &failure{
 				code: exitInput, text: fmt.Sprintf("no password for user %s in the input", user), cause: err,
 				hint: "standard input is empty; check the file or variable that supplies the password",
 			}
 		}
-		// these characters indicate an encoding other than UTF-8
-		if strings.ContainsAny(word, "\uFFFD\x00") {
+		if textfile.IsGarbled(word) {
 			return "", &failure{code: exitInput, text: fmt.Sprintf("the password for user %s is not valid UTF-8", user), hint: "save the file as UTF-8"}
 		}
 		return word, nil

@@ -29,7 +29,7 @@ func TestReadTokenUndoesWhatCopyingDoes(t *testing.T) {
 		"blank":         {" \r\n", false, nil},
 		"truncated":     {text[:90], false, enroll.ErrDamagedToken},
 		"newer":         {"muster2" + text[7:], false, enroll.ErrNewerToken},
-		"UTF-16":        {"\xff\xfem\x00u\x00", false, textfile.ErrUTF16},
+		"cut UTF-16":    {"\xff\xfem\x00u", false, textfile.ErrNotUTF8},
 		"huge":          {strings.Repeat("x", 1<<20), false, enroll.ErrNotToken},
 	} {
 		file := filepath.Join(t.TempDir(), "token")

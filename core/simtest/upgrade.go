@@ -48,7 +48,7 @@ func (w *World) planUpgrade() {
 		return
 	case o.script != nil || o.NoFaults || o.kinds != nil || rng.IntN(4) != 0:
 		return
-	case rng.IntN(2) == 0:
+	case rng.IntN(2) == 0 && !isMild(*o): // a mild run never stops all members
 		w.planOldData(rng)
 		return
 	}

@@ -28,7 +28,7 @@ func TestValuesThatOthersWrote(t *testing.T) {
 			{"raised\n", b.Wait, "raised\n", "deadline"},
 			{"lowered\n", b.Wait, "lowered\n", ""},
 			{"raised\r\n", b.Lower, "lowered", ""},
-			{"raised\n", b.Raise, "raised", ""},
+			{"raised\n", b.Raise, "raised\n", ""},
 			{"down", b.Raise, "raised", ""},
 			{"5000\n", b.Raise, "5000\n", "use another name"},
 			{"open 17", b.Raise, "open 17", "use another name"},

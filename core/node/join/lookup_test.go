@@ -78,6 +78,7 @@ func TestJoinerNeedsEnoughConfirmations(t *testing.T) {
 					info.Version, info.ClusterID = InfoVersion, 5
 					return json.Marshal(info)
 				},
+				Introduce: func(context.Context, string, []byte) ([]byte, error) { return EncodeResponse(nil), nil },
 			}
 			for _, m := range tc.flags {
 				cfg.InitialCluster[m.Name] = m.PeerURLs

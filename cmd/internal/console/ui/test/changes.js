@@ -26,7 +26,7 @@ test('changes beside keys', async (t) => {
   })
 
   await t.test('a node is drained', async () => {
-    await tab.visit('services', { view: 'nodes' })
+    await tab.visit('hosts')
     await change('Drain', 'Drain')
     assert.equal((await cluster.call('/v1/services/web/instances/web-1')).status, 'DRAINING')
   })

@@ -21,6 +21,6 @@ test('the services of a linked data centre are shown and cannot be changed', asy
   await tab.sees('192.0.2.1:8080')
   assert.equal(await tab.front.getByRole('button', { name: 'Drain' }).count(), 0)
   assert.deepEqual(await tab.violations(), [])
-  await tab.visit('services', { view: 'nodes', dc: 'eu' })
+  await tab.visit('hosts', { dc: 'eu' })
   await tab.sees('eu-host')
 })

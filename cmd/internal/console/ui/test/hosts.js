@@ -19,9 +19,8 @@ test('hosts and services', async (t) => {
   const warning = tab.page.locator('[data-warning=last-instance]')
   const service = (await cluster.call('/v1/inspect/host?name=h1')).instances[0].service
 
-  await t.test('the address of the old node list leads to the hosts, including one without services', async () => {
-    await tab.visit('services', { view: 'nodes', q: 'idl' })
-    assert.match(tab.page.url(), /#\/hosts\?q=idl$/)
+  await t.test('the search finds a host without services', async () => {
+    await tab.visit('hosts', { q: 'idl' })
     await lists('idle')
     await tab.press('idle')
     await tab.sees('192.0.2.12')

@@ -55,7 +55,7 @@
 {{- $replicas := int .Values.replicas }}
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
 {{- $labels := .metadata.labels | default dict }}
-{{- /* A release may have several instances of the chart. Up to 0.4.0 it had one, without the annotation. */}}
+{{- /* A release may have several instances of the chart. What 0.4.0 installed has one, without the annotation. */}}
 {{- $chart := dig "annotations" "muster/chart" "" .metadata }}
 {{- $sameChart := empty $chart | ternary (regexMatch (printf "^%s-[0-9]+[.]" $.Chart.Name) (get $labels "helm.sh/chart")) (eq $chart (dir $.Template.BasePath)) }}
 {{- $ours := and (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) $sameChart }}

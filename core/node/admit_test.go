@@ -165,7 +165,12 @@ func openAs(t *testing.T, name string, disk vfs.FS, info *join.Info) (*Member, e
 		Name: name, Dir: "data", FS: disk, SegmentBytes: 64 << 10, Join: name == "b", Dial: dial,
 		InitialCluster: map[string][]string{"a": {"http://a:1"}, "b": {"http://b:1"}},
 		Ask:            func(context.Context, string) ([]byte, error) { return json.Marshal(info) },
+		Introduce:      acceptClaim,
 	}, newNopHub, counting)
+}
+
+func acceptClaim(context.Context, string, []byte) ([]byte, error) {
+	return join.EncodeResponse(nil), nil
 }
 
 func TestJoinerWithoutStateRechecksMembership(t *testing.T) {

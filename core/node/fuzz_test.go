@@ -205,7 +205,8 @@ func joinerConfig(disk vfs.FS, answer []byte) Config {
 		FS: disk, Dir: "/data", Name: "new", Join: true,
 		InitialCluster: map[string][]string{"new": {"http://new:1"}, "old": {"http://old:1"}},
 		SegmentBytes:   1 << 14, RequestTimeout: time.Second,
-		Ask: func(context.Context, string) ([]byte, error) { return answer, nil },
+		Ask:       func(context.Context, string) ([]byte, error) { return answer, nil },
+		Introduce: acceptClaim,
 	}
 }
 

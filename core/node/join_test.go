@@ -137,6 +137,7 @@ func TestJoinerKeepsIdentityAcrossCrashAtEveryIO(t *testing.T) {
 	cfg := Config{
 		Name: "j", Dir: "data", SegmentBytes: 64 << 10, Join: true, InitialCluster: map[string][]string{"a": {"http://a:1"}, "j": self.PeerURLs},
 		Ask:            func(context.Context, string) ([]byte, error) { return info, nil },
+		Introduce:      acceptClaim,
 		RequestTimeout: time.Hour, // applies only to unresponsive peers; disk errors fail at once
 	}
 	open := func(fs vfs.FS) error {

@@ -21,7 +21,8 @@
 //
 // A certificate is rejected if it is expired, not yet valid, revoked, signed by an unknown CA or
 // issued for another name. [Explain] adds a remedy to the error on either side. Sessions are never
-// resumed, because resumption would skip the revocation check.
+// resumed, because resumption would skip the revocation check. The owner of an Identity runs
+// [Identity.CloseRevoked], which applies a changed list to the connections that are already open.
 //
 // # Concurrency
 //

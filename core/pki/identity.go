@@ -8,10 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"slices"
 	"sync"
 	"time"
+	"weak"
 
 	"github.com/musterhq/muster/internal/files/textfile"
 	"github.com/musterhq/muster/internal/identity/certclock"
@@ -26,6 +28,7 @@ type Identity struct {
 		sync.Mutex
 		stamps []os.FileInfo // file metadata at the last check, even if loading failed
 		now    *material
+		open   map[weak.Pointer[connection]]struct{} // empty without a revocation list
 	}
 }
 
@@ -44,7 +47,7 @@ func Open(cfg Config, hosts ...string) (*Identity, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.AutoValid = cmp.Or(cfg.AutoValid, 365*24*time.Hour)
 	id := &Identity{cfg: cfg, hosts: hosts}
-	id.mu.stamps = id.statFiles()
+	id.mu.stamps, id.mu.open = id.statFiles(), map[weak.Pointer[connection]]struct{}{}
 	var err error
 	id.mu.now, err = id.load(nil)
 	return id, err
@@ -213,16 +216,19 @@ func (id *Identity) serverConfig(m *material) *tls.Config {
 // preferred first.
 func (id *Identity) Server(protocols ...string) *tls.Config {
 	return &tls.Config{
-		MinVersion:         tls.VersionTLS12,
-		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return id.Handshake(protocols...), nil },
+		MinVersion: tls.VersionTLS12,
+		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+			return id.Handshake(hello.Conn, protocols...), nil
+		},
 	}
 }
 
-// Handshake is like Server, but returns the configuration for one incoming connection. The caller
-// may modify it.
-func (id *Identity) Handshake(protocols ...string) *tls.Config {
+// Handshake is like Server, but returns the configuration for the incoming connection raw. The
+// caller may modify it.
+func (id *Identity) Handshake(raw net.Conn, protocols ...string) *tls.Config {
 	t := id.current().server.Clone()
 	t.NextProtos = protocols
+	id.trackIncoming(t, raw)
 	return t
 }
 

@@ -19,13 +19,14 @@ import (
 	"github.com/musterhq/muster/internal/identity/certmetric"
 )
 
-// watchCertificates publishes the expiry of the member's certificates, and prepares to track the
-// connections that depend on them.
+// watchCertificates publishes the expiry of the member's certificates, applies the revocation lists
+// to open connections, and prepares to track the connections that depend on the cluster's state.
 func (s *Server) watchCertificates(registry prometheus.Registerer) error {
 	nextCA := func(id *pki.Identity) certmetric.Func {
 		return func() *x509.Certificate { return certmetric.NextCA(id.Authorities(), certclock.Now()) }
 	}
 	if id := s.ids.client; id != nil {
+		s.wg.Go(func() { id.CloseRevoked(s.ctx) })
 		s.certificates.Add(certmetric.Server, id.Leaf)
 		s.certificates.Add(certmetric.CA, nextCA(id))
 		if s.cfg.TLS.Verifies() {
@@ -36,6 +37,7 @@ func (s *Server) watchCertificates(registry prometheus.Registerer) error {
 		}
 	}
 	if id := s.ids.peer; id != nil {
+		s.wg.Go(func() { id.CloseRevoked(s.ctx) })
 		s.certificates.Add(certmetric.Peer, id.Leaf)
 		s.certificates.Add(certmetric.Peer, id.ClientLeaf)
 		s.certificates.Add(certmetric.PeerCA, nextCA(id))

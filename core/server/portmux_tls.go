@@ -58,7 +58,7 @@ func (m *muxTLS) handshake(c *clientConn, timeout time.Duration) (t *tls.Conn, e
 				}
 			}
 			if enroller == nil {
-				return m.ordinary(), nil
+				return m.ordinary(c), nil
 			}
 			return enroller.TLSConfig(), nil
 		},
@@ -82,10 +82,10 @@ func clientLeft(err error) bool {
 
 // ordinary returns the configuration for a gRPC or HTTP client. A client that offers only
 // enrollment receives the alert "no application protocol".
-func (m *muxTLS) ordinary() *tls.Config {
+func (m *muxTLS) ordinary(c *clientConn) *tls.Config {
 	// Prefer HTTP/1 for clients that offer it. grpc's transport serves only gRPC, and gRPC clients
 	// offer only HTTP/2.
-	config := m.id.Handshake("http/1.1", "h2")
+	config := m.id.Handshake(c, "http/1.1", "h2")
 	if config.ClientAuth == tls.VerifyClientCertIfGiven && m.clients.authDisabled() {
 		// The TLS alert tells the client why it is refused.
 		config.ClientAuth = tls.RequireAndVerifyClientCert

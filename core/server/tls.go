@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -87,7 +88,17 @@ func securePeers(nc *node.Config, c *Config, id *pki.Identity) {
 			nc.PeerListeners[i] = tlsListener{Listener: nc.PeerListeners[i], config: id.Server()}
 		}
 	}
-	nc.Dial = transport.DialTLS(id.Client)
+	dial := transport.DialTLS(id.Client)
+	nc.Dial = func(ctx context.Context, url string) (net.Conn, error) {
+		conn, err := dial(ctx, url)
+		if t, ok := conn.(*tls.Conn); ok && err == nil {
+			if err := id.TrackOutgoing(t); err != nil {
+				t.NetConn().Close()
+				return nil, err
+			}
+		}
+		return conn, err
+	}
 	if c.PeerTLS.Demands() && !c.PeerSkipSAN && len(c.PeerTLS.AllowedNames) == 0 && len(c.PeerTLS.AllowedHosts) == 0 {
 		nc.Vouch = verifyPeerHost
 	}

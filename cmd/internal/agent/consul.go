@@ -85,7 +85,7 @@ func (p *consulPart) start(ctx context.Context, a *agent) error {
 		}
 		return a.callers.IdentifyWithoutDefault(q)
 	}
-	secure, err := p.remote.serverTLS(a)
+	secure, err := p.remote.serverTLS(ctx, a)
 	if err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -114,13 +115,12 @@ func (r *remoteAccess) loadTLS(log *slog.Logger) (*pki.Identity, error) {
 }
 
 // serverTLS returns a configuration that follows changes of the files, or nil without TLS.
-func (r *remoteAccess) serverTLS(a *agent) (*tls.Config, error) {
+func (r *remoteAccess) serverTLS(ctx context.Context, a *agent) (*tls.Config, error) {
 	id, err := r.loadTLS(a.log)
 	if id == nil {
 		return nil, err
 	}
-	a.certificates.Add(certmetric.Server, id.Leaf)
-	a.certificates.Add(certmetric.CA, certmetric.CAFile(r.tls.CA))
+	a.followCertificates(ctx, id, r.tls.CA)
 	return id.Server("http/1.1"), nil
 }
 

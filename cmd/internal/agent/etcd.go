@@ -103,7 +103,7 @@ func (p *etcdPart) start(ctx context.Context, a *agent) error {
 	if len(p.listen) == 0 {
 		return nil
 	}
-	secure, err := p.serverTLS(a)
+	secure, err := p.serverTLS(ctx, a)
 	if err != nil {
 		return fmt.Errorf("cannot load the etcd endpoint's TLS files: %w", err)
 	}
@@ -165,7 +165,7 @@ func (p *etcdPart) ports(secure *tls.Config) map[string]etcdproxy.Port {
 }
 
 // serverTLS returns the endpoint's TLS configuration, or nil if TLS is not configured.
-func (p *etcdPart) serverTLS(a *agent) (*tls.Config, error) {
+func (p *etcdPart) serverTLS(ctx context.Context, a *agent) (*tls.Config, error) {
 	if !p.tls.Used() {
 		return nil, nil
 	}
@@ -174,8 +174,7 @@ func (p *etcdPart) serverTLS(a *agent) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	a.certificates.Add(certmetric.Server, id.Leaf)
-	a.certificates.Add(certmetric.CA, certmetric.CAFile(p.tls.CA))
+	a.followCertificates(ctx, id, p.tls.CA)
 	secure := id.Server("http/1.1", "h2")
 	current := secure.GetConfigForClient
 	secure.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
@@ -188,6 +187,14 @@ func (p *etcdPart) serverTLS(a *agent) (*tls.Config, error) {
 		return t, err
 	}
 	return secure, nil
+}
+
+// followCertificates publishes the expiry of a port's certificate and of the CAs in caFile, and
+// closes the port's connections whose certificates are revoked.
+func (a *agent) followCertificates(ctx context.Context, id *pki.Identity, caFile string) {
+	a.certificates.Add(certmetric.Server, id.Leaf)
+	a.certificates.Add(certmetric.CA, certmetric.CAFile(caFile))
+	a.spawn(ctx, func(ctx context.Context) error { id.CloseRevoked(ctx); return nil })
 }
 
 // reload only validates the TLS files, because each handshake loads the current ones.

@@ -66,7 +66,8 @@ func (o *options) revoke(out io.Writer, args []string, unrecorded bool) error {
 	if err := a.RevokeSerials(o.path(revoked), serials...); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "%sUpdated %s. Copy it to the members that use it as --client-crl-file or --peer-crl-file; they reload it on the next connection.\n", &report, o.path(revoked))
+	fmt.Fprintf(out, "%sUpdated %s. Copy it to the members that use it as --client-crl-file or --peer-crl-file; "+
+		"they then close the revoked certificates' connections.\n", &report, o.path(revoked))
 	return nil
 }
 

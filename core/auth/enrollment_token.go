@@ -2,7 +2,6 @@ package auth
 
 import (
 	"crypto/subtle"
-	"strings"
 
 	"github.com/musterhq/muster/internal/identity/enroll"
 )
@@ -13,7 +12,7 @@ func (s *State) createToken(t *NewToken, user string, now int64) (*State, error)
 	}
 	g := enroll.Grant{
 		ID: t.Grant.ID, Secret: t.Grant.Secret, Kind: t.Grant.Kind, Name: t.Grant.Name, Uses: t.Grant.Uses, Addresses: t.Grant.Addresses,
-		By:      strings.ToValidUTF8(user, "?"), // JSON cannot store other names unchanged
+		By:      creatorName(user),
 		Created: now, Expires: now + int64(t.TTL), Serial: s.enrolled.lastSerial + 1,
 	}
 	var err error

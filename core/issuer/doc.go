@@ -10,6 +10,7 @@
 //	requests.go     the decisions about their requests
 //	throttle.go     limits for failed requests and for reports
 //	admin.go        the gRPC service; tokens.go, identities.go and groups.go have its methods
+//	orphans.go      revoking the tokens that end with their creator
 //	addresses.go    the cluster's stable addresses, and tokens that reach no member
 //	trust.go        adopting and exporting CAs, and the lifetime of certificates
 //	rotation.go     the phases of a rotation

@@ -71,6 +71,9 @@ func (i *Issuer) revokeIdentity(ctx context.Context, v *machine.View, user strin
 	if id.Revoked == 0 {
 		i.auditChange(ctx, "revoked an identity", &auth.Change{Revoke: user})
 	}
+	if id.Kind == enroll.Client {
+		i.RevokeTokensOf(ctx, user)
+	}
 	state := i.node.View().Auth
 	r.Identity = *cmp.Or(state.Identity(user), id)
 	if g := state.Grant(id.Token); g != nil && g.IsUsable(time.Now().UnixNano()) {
@@ -92,6 +95,9 @@ func (i *Issuer) AddClient(ctx context.Context, name string, roles []string, key
 	}
 	if v.Auth.Trust() == nil {
 		return enroll.Response{}, ErrNotSetUp
+	}
+	if err := i.revokeOrphans(ctx, ""); err != nil {
+		return enroll.Response{}, err
 	}
 	ring, err := i.completeKeyring(ctx, v)
 	if err != nil {

@@ -113,7 +113,8 @@ const (
 	idleInterval = 30 * time.Second
 )
 
-// Run follows the replicated trust and renews the member's certificates until ctx ends.
+// Run follows the replicated trust, renews the member's certificates and revokes orphaned tokens
+// until ctx ends.
 func (i *Issuer) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -140,6 +141,7 @@ func (i *Issuer) Run(ctx context.Context) {
 		if ctx.Err() == nil && !isTransient(err) {
 			i.setProblem(following, err)
 		}
+		i.pollOrphans(ctx)
 		switch {
 		case err != nil:
 			timer.Reset(backoff.Next())

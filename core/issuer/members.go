@@ -196,20 +196,18 @@ func (i *Issuer) revokeMember(ctx context.Context, by access.Caller, id *enroll.
 		return nil
 	}
 	// The administrator's key is on the member's disk too, and would outlast a rotation of the CAs.
-	admin := i.node.View().Auth.Identity(enroll.User(enroll.Client, AdminOf(id.Name)))
+	admin := i.node.View().Auth.Identity(enroll.User(enroll.Client, enroll.AdminOf(id.Name)))
 	if admin != nil && admin.Token == "" && admin.Revoked == 0 {
 		if err := i.propose(ctx, asRoot, &auth.Change{Revoke: admin.User()}); err != nil {
 			return err
 		}
+		i.RevokeTokensOf(ctx, admin.User())
 	}
 	return i.propose(ctx, by, &auth.Change{Revoke: id.User()})
 }
 
 // asRoot is the caller of the changes for which [self] lacks the permission.
 var asRoot = access.Caller{User: auth.Root}
-
-// AdminOf returns the name of a member's own administrator, which is revoked with the member.
-func AdminOf(member string) string { return "admin-on-" + member }
 
 // memberTokenTTL is enough for a machine that asks for its token itself.
 const memberTokenTTL = 5 * time.Minute

@@ -122,6 +122,12 @@ func (i *Issuer) redeem(ctx context.Context, v *machine.View, ring *keyring.Keyr
 			return none, err
 		}
 	}
+	if (c.Kind == enroll.Client || c.Kind == enroll.Member) && c.isKnown(v.Auth) {
+		if err := i.revokeOrphans(ctx, ""); err != nil {
+			return none, err
+		}
+		v = i.node.View()
+	}
 	change := &auth.Change{Redeem: &auth.Redemption{Token: c.Token, Secret: enroll.Sum(c.Secret), Kind: c.Kind, Name: c.Name, Key: c.digest}}
 
 	// The command's time may be from a slow leader that has not been outvoted, so the trial must refuse

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/auth"
-	"github.com/musterhq/muster/core/issuer"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/profile"
@@ -52,11 +51,11 @@ func (s *Server) maintainOwnAdminProfile(needsRoot bool) error {
 		}
 	}
 
-	users, name := s.node.View().Auth, issuer.AdminOf(s.cfg.Name)
+	users, name := s.node.View().Auth, enroll.AdminOf(s.cfg.Name)
 	user := enroll.User(enroll.Client, name)
 	p, err := profile.Open(dir)
 	// Another member's profile is not kept, or members that share dir would fill the disk.
-	if err == nil && !strings.HasPrefix(p.User(), enroll.User(enroll.Client, issuer.AdminOf(""))) {
+	if err == nil && !strings.HasPrefix(p.User(), enroll.User(enroll.Client, enroll.AdminOf(""))) {
 		if err := s.moveProfileAside(dir); err != nil {
 			return err
 		}

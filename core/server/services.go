@@ -77,6 +77,7 @@ func (s *Server) rpcConfig(registry *prometheus.Registry) v3rpc.Config {
 		KeepaliveTimeout:     cmp.Or(s.cfg.KeepaliveTimeout, math.MaxInt64),
 		Room:                 s.node.Room,
 		Tickets:              s.tickets,
+		EnrollmentTokens:     s.issuer,
 		Passwords:            s.passwords,
 		ElectionTimeout:      s.cfg.ElectionTimeout,
 		WarnAfter:            s.cfg.WarningUnaryRequestDuration,

@@ -30,8 +30,17 @@ type authServer struct {
 	users     *authn.Users
 	passwords *authn.Guard
 	tickets   *authn.Tickets
+	tokens    EnrollmentTokens // may be nil
 	log       *slog.Logger
 	remote    func(context.Context) string // the client's address
+}
+
+// EnrollmentTokens ends the enrollment tokens of deleted users. *issuer.Issuer implements it.
+type EnrollmentTokens interface {
+	// RevokeTokensOf is called after a user has been deleted.
+	RevokeTokensOf(ctx context.Context, user string)
+	// BeforeNewUser is called before a user is added. Its error fails the request.
+	BeforeNewUser(ctx context.Context) error
 }
 
 // change proposes a change to users or roles and writes it to the audit log.
@@ -71,11 +80,20 @@ func (a *authServer) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (*pb
 		}
 		stored.HashedPassword = base64.StdEncoding.EncodeToString(hash)
 	}
+	if a.tokens != nil {
+		if err := a.tokens.BeforeNewUser(ctx); err != nil {
+			return nil, toStatus(err)
+		}
+	}
 	return change(ctx, a, &pb.InternalRaftRequest{AuthUserAdd: stored}, new(pb.AuthUserAddResponse))
 }
 
 func (a *authServer) UserDelete(ctx context.Context, r *pb.AuthUserDeleteRequest) (*pb.AuthUserDeleteResponse, error) {
-	return change(ctx, a, &pb.InternalRaftRequest{AuthUserDelete: r}, new(pb.AuthUserDeleteResponse))
+	resp, err := change(ctx, a, &pb.InternalRaftRequest{AuthUserDelete: r}, new(pb.AuthUserDeleteResponse))
+	if err == nil && a.tokens != nil {
+		a.tokens.RevokeTokensOf(ctx, r.Name)
+	}
+	return resp, err
 }
 
 func (a *authServer) UserChangePassword(ctx context.Context, r *pb.AuthUserChangePasswordRequest) (*pb.AuthUserChangePasswordResponse, error) {

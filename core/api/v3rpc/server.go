@@ -61,6 +61,8 @@ type Config struct {
 	Passwords *authn.Guard
 	// Tickets issues and checks login tickets. The default has a new key.
 	Tickets *authn.Tickets
+	// EnrollmentTokens, if not nil, is told of added and deleted users.
+	EnrollmentTokens EnrollmentTokens
 
 	// Version is the etcd version that Maintenance.Status reports. The default is 3.7.3.
 	Version string
@@ -285,7 +287,10 @@ func (s *Server) register(cfg Config, g *guard) error {
 	pb.RegisterMaintenanceServer(into, &maintenanceServer{
 		member: base, limits: s.limits, version: cfg.Version, storageVersion: cfg.StorageVersion, log: cfg.Logger,
 	})
-	s.logins = &authServer{member: base, users: cfg.Users, passwords: cfg.Passwords, tickets: cfg.Tickets, log: cfg.Logger, remote: g.carrier.remote}
+	s.logins = &authServer{
+		member: base, users: cfg.Users, passwords: cfg.Passwords, tickets: cfg.Tickets, tokens: cfg.EnrollmentTokens,
+		log: cfg.Logger, remote: g.carrier.remote,
+	}
 	pb.RegisterAuthServer(into, s.logins)
 	if err := registerQuotas(into, quotaServer{base, cfg.CompactsOnDemand}, cfg.Registerer); err != nil {
 		return err

@@ -1,10 +1,23 @@
 package enroll
 
-import "slices"
+import (
+	"slices"
+	"strings"
+)
 
 // AdminName is the name of the client in the admin profile, which --init and --new-admin-profile write on
 // a member's machine.
 const AdminName = "admin"
+
+const memberAdminPrefix = "admin-on-"
+
+// AdminOf returns the name of a member's own administrator, which is revoked with the member.
+func AdminOf(member string) string { return memberAdminPrefix + member }
+
+// MemberOfAdmin returns the member in a result of AdminOf. It returns false for any other name.
+func MemberOfAdmin(name string) (member string, ok bool) {
+	return strings.CutPrefix(name, memberAdminPrefix)
+}
 
 // IsAdmin reports whether the identity has the root role, and is not revoked.
 func (i *Identity) IsAdmin() bool { return i.Revoked == 0 && slices.Contains(i.Roles, "root") }

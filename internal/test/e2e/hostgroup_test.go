@@ -124,7 +124,7 @@ func TestRevokingAPersonListsTheirTokens(t *testing.T) {
 	c.run(t, "user add bob:secret", "user grant-role bob root")
 	for as, revoke := range map[string]string{"--profile=anne": "identity revoke client:anne", "--user=bob:secret": "user delete bob"} {
 		token := must[enroll.Token](t)(enroll.ParseToken(c.Token(t, as, "--for=client", "--role=root")))
-		wantText(t, c.TryCtl(t, strings.Fields(revoke)...).stderr, token.ID+", client, -, active", "roles=root", "token revoke")
+		wantText(t, c.TryCtl(t, strings.Fields(revoke)...).stderr, token.ID+", client, -, revoked", "roles=root")
 	}
 }
 

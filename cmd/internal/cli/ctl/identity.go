@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -98,6 +97,9 @@ func identityRevokeCommand(g *globals) *cobra.Command {
 		Short: "End the access of an identity",
 		Long: `End the access of an identity. Its requests are rejected and its streams end, although its
 certificate has not expired. The machine can enroll again only with a new token made for its name.
+
+Revoking a client also revokes the tokens that it created for root, members, backups or one client.
+Its other tokens stay in effect, and the command lists them.
 
 A member that is cut off from the majority learns of the revocation only when it catches up. Until
 then, it still serves the identity: serializable reads, snapshots, certificate renewal and a
@@ -196,6 +198,10 @@ func (v *invocation) revokeIdentity(ctx context.Context, id *enroll.Identity) er
 	if id.IsAdmin() || id.Demoted != 0 {
 		remaining = v.rootAccessAfterAdmin(ctx, id.User())
 	}
+	var tokens []enroll.Grant
+	if id.Kind == enroll.Client {
+		tokens = v.tokensBy(ctx, id.User())
+	}
 	resp, err := callEnrollment(ctx, v, enrolladmin.IdentityRevoke, id.User())
 	if err != nil {
 		return err
@@ -212,27 +218,8 @@ func (v *invocation) revokeIdentity(ctx context.Context, id *enroll.Identity) er
 			t.Uses-t.Used, t.Uses, t.ID)
 	}
 	if id.Kind == enroll.Client {
-		v.warnOfTokensBy(ctx, id.User())
+		v.reportTokensBy(ctx, id.User(), tokens)
 		v.advise(remaining)
 	}
 	return err
-}
-
-// warnOfTokensBy lists the tokens that a user who has lost access created, and that can still be used
-// or have been. The user may have kept them, or the identities that enrolled with them.
-func (v *invocation) warnOfTokensBy(ctx context.Context, user string) {
-	grants, _ := callEnrollment(ctx, v, enrolladmin.TokenList, enroll.Empty{}) // a cluster without enrollment has none
-	var r tokensResult
-	for i := range grants {
-		if g := &grants[i]; g.By == user && (g.Used > 0 || g.IsUsable(time.Now().UnixNano())) {
-			r.Tokens = append(r.Tokens, newTokenRow(g, time.Now()))
-		}
-	}
-	if _, rows := r.table(); len(rows) > 0 {
-		v.notef("Warning: %s created these tokens, which remain in effect:\n", user)
-		for _, row := range rows {
-			v.notef("  %s\n", strings.Join(row[:len(row)-1], ", "))
-		}
-		v.notef("Revoke an active one with 'muster ctl token revoke ID'. 'muster ctl identity list --token ID' shows who has enrolled with one.\n")
-	}
 }

@@ -74,16 +74,17 @@ to other users of the machine.`,
 
 func userDeleteCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
-		Use:     "delete <user name>",
-		Short:   "Delete a user",
-		Long:    `Delete a user. The user's access ends immediately.`,
+		Use:   "delete <user name>",
+		Short: "Delete a user",
+		Long: `Delete a user. The user's access ends immediately, and so do the enrollment tokens that it created
+for root, members, backups or one client. Its other tokens stay in effect, and the command lists them.`,
 		Example: `  muster ctl user delete alice`,
 		RunE: g.runWithArgs(1, "user delete command requires user name as its argument", func(ctx context.Context, v *invocation, args []string) error {
-			remaining := v.rootAccessAfter(ctx, args[0])
+			remaining, tokens := v.rootAccessAfter(ctx, args[0]), v.tokensBy(ctx, args[0])
 			err := callAuthAndPrint(ctx, v, pb.AuthClient.UserDelete, &pb.AuthUserDeleteRequest{Name: args[0]},
 				confirmation[*pb.AuthUserDeleteResponse](fmt.Sprintf("User %s deleted", args[0])))
 			if err == nil {
-				v.warnOfTokensBy(ctx, args[0])
+				v.reportTokensBy(ctx, args[0], tokens)
 				v.advise(remaining)
 			}
 			return err

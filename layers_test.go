@@ -99,7 +99,7 @@ var layers = []rule{
 	{"core/archive", "core/machine", "the archive format knows commands, but no storage"},
 	{"core/archive/vault", "core/archive", "the vault stores objects and does not interpret entries"},
 	{"core/archive/replay", `core/archive core/archive/vault core/auth core/checkpoint core/machine core/membership core/mvcc core/node
-		core/node/snapshot core/describe`, "a replay applies entries as a member does, and knows no command"},
+		core/node/snapshot core/describe`, "a replay applies entries as a member does"},
 	{"core/archive/replay/replaytest", "core/archive/... core/machine core/membership core/node/snapshot", "only tests import it"},
 	{"core/archive/source/...", "core/archive core/archive/source/wire core/auth", "the backup service's client knows no member and no storage"},
 	{"core/watch", "core/mvcc", "watches know events and history, but not raft"},

@@ -69,6 +69,8 @@ type Options struct {
 	AdvanceRevision bool
 	// SkipHashCheck accepts a file whose digest is missing or wrong.
 	SkipHashCheck bool
+	// RevocationsRepeated tells Advise that the state includes the revocations that followed it.
+	RevocationsRepeated bool
 	// Advise, if set, is called after a successful restore with anything that the operator must
 	// check, as lines of text.
 	Advise func(text string)
@@ -78,9 +80,16 @@ type Options struct {
 }
 
 // enrollmentAdvice describes what a restore does to a cluster that uses enrollment.
-const enrollmentAdvice = `Enrollment is as it was when this data was saved:
+func (o *Options) enrollmentAdvice() string {
+	if o.RevocationsRepeated {
+		return "Enrollment is as it was at the restored moment, except for later revocations:\n" + otherAdvice
+	}
+	return `Enrollment is as it was when this data was saved:
   - Identities that were revoked since then are valid again. Check 'muster ctl identity list', and revoke them again.
-  - Machines that enrolled since then must enroll again.
+` + otherAdvice
+}
+
+const otherAdvice = `  - Machines that enrolled since then must enroll again.
   - Tokens that had uses left were dropped. Create new ones with 'muster ctl token create'.
     Those that 'muster ctl token list' still shows are suspended: see 'muster ctl token reinstate'.
 `
@@ -264,7 +273,7 @@ func (j *job) write(ctx context.Context, column func(datadir.Rule) datadir.Actio
 		return 0, fmt.Errorf("data directory: %w", err)
 	}
 	if enrolled && j.opts.Advise != nil {
-		j.opts.Advise(enrollmentAdvice)
+		j.opts.Advise(j.opts.enrollmentAdvice())
 	}
 	return j.state.KV.Rev(), j.FS.SyncDir(j.Dir)
 }

@@ -143,7 +143,46 @@ func TestRestoreAdvisesOnEnrollment(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "m")
 	wantText(t, must.Get(read(
 		t, h, "restore", "--data-dir", dir,
-	)), "revoked since then are valid again", "muster pki import FILE --data-dir "+dir)
+	)), "must enroll again", "muster pki import FILE --data-dir "+dir)
+}
+
+func TestRestoreRepeatsALaterRevocationUnlessToldNotTo(t *testing.T) {
+	h, ca := smallHistory(t), []byte("ca")
+	change := func(c auth.Change) { h.Entry(machine.Command{Kind: machine.Enrollment, Body: c.Encode()}) }
+	change(auth.Change{SetTrust: &auth.TrustChange{Trust: enroll.Trust{
+		Generation: 1, Current: enroll.Authority{Client: ca, Peer: ca}, Lineage: [][]byte{ca}, Lifetime: 1,
+	}}})
+	anne := &enroll.Identity{Kind: enroll.Client, Name: "anne", Key: enroll.Sum(nil)}
+	anne.Roles = []string{auth.Root}
+	change(auth.Change{Add: anne})
+	h.Entry(replaytest.Put("d", "4"))
+	change(auth.Change{Revoke: anne.User()})
+	h.Segment()
+	direct, viaFile, skipped := filepath.Join(t.TempDir(), "m"), filepath.Join(t.TempDir(), "m"), t.TempDir()
+
+	file := filepath.Join(t.TempDir(), "backup.db")
+	for _, target := range []string{"--data-dir=" + direct, "--snapshot=" + file} {
+		out := must.Get(read(t, h, "restore", "--at=5", target))
+		wantText(t, out, "Repeated the revocation of client:anne", "--new-admin-profile")
+		if strings.Contains(out, "valid again") {
+			t.Errorf("the restore warns of revived identities:\n%s", out)
+		}
+	}
+	fromFile := ctl.Command()
+	fromFile.SetOut(new(bytes.Buffer))
+	fromFile.SetErr(new(bytes.Buffer))
+	fromFile.SetArgs([]string{"snapshot", "restore", file, "--data-dir", viaFile})
+	check(t, fromFile.ExecuteContext(t.Context()))
+	wantText(t, must.Get(read(t, h, "restore", "--at=5", "--skip-revocations", "--data-dir", skipped)), "valid again")
+
+	for dir, want := range map[string]bool{direct: false, viaFile: false, skipped: true} {
+		if got := must.Get(node.StoppedState(vfs.OS(), dir)).Auth.Admits(anne.User(), anne.Key); got != want {
+			t.Errorf("%s: admitted = %t, want %t", dir, got, want)
+		}
+	}
+	if clusterID(t, direct) != clusterID(t, viaFile) {
+		t.Error("the data directory and the snapshot hold different clusters")
+	}
 }
 
 func TestRestoreChecksItsTargetBeforeTheArchive(t *testing.T) {

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -16,12 +18,14 @@ import (
 	"github.com/musterhq/muster/cmd/internal/cli/restoreflags"
 	"github.com/musterhq/muster/cmd/internal/support/help"
 	"github.com/musterhq/muster/core/archive/replay"
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/node/snapshot"
 	"github.com/musterhq/muster/internal/base/moment"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/files/atomicfile"
+	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/process/config"
 )
 
@@ -32,6 +36,8 @@ type restoreOptions struct {
 	memberFlags *pflag.FlagSet
 	file        string
 	at          moment.Moment
+	// skipRevocations restores access as it was at the moment.
+	skipRevocations bool
 }
 
 func restoreCommand() *cobra.Command {
@@ -44,6 +50,9 @@ The command needs only the archive and its key. Without --at, it restores the ne
 restores another moment than the one that you ask for: if a wrong clock has made a time uncertain, it
 names the revisions to choose from. If a copy of the cluster wrote to the same archive, the newest
 state may be the copy's: a warning then names the timelines to choose from.
+
+The command repeats the archive's later revocations of identities and tokens, and names them, so that
+a restore gives no access back. It repeats no removal of a member or expiry of a host.
 
 The flags that describe the member are those of 'muster ctl snapshot restore'. For several members,
 restore the same moment on each host, with the same --initial-cluster; the first restore prints the
@@ -65,7 +74,9 @@ The file - means standard output.`,
 	f.Lookup("data-dir").Usage = "data directory to create"
 	f.String("at", "", "`moment` to restore: a revision, a time such as 14:05 or 2026-03-01T14:05:00Z, or an age such as 10m (default: the newest state)")
 	f.StringVar(&o.file, "snapshot", "", "write a new snapshot `file` instead of a data directory")
-	help.Group(cmd, "What to restore", "from identity at timeline data-dir snapshot")
+	f.BoolVar(&o.skipRevocations, "skip-revocations", false,
+		"do not repeat the revocations that followed the moment, so that the revoked identities have access again")
+	help.Group(cmd, "What to restore", "from identity at timeline data-dir snapshot skip-revocations")
 	help.Group(cmd, "The new member", "name initial-* quota-backend-bytes bump-revision mark-compacted")
 	help.Group(cmd, "S3", "s3-*")
 	return cmd
@@ -92,7 +103,8 @@ func (o *restoreOptions) run(ctx context.Context, cmd *cobra.Command) (err error
 	return o.writeSnapshot(ctx, cmd)
 }
 
-// replay rebuilds the state and prints the moment that it reached.
+// replay rebuilds the state, and prints the moment that it reached and the revocations that it
+// repeated.
 func (o *restoreOptions) replay(ctx context.Context, cmd *cobra.Command) (replay.Result, error) {
 	v, err := o.archive.Open(ctx)
 	if err != nil {
@@ -105,7 +117,27 @@ func (o *restoreOptions) replay(ctx context.Context, cmd *cobra.Command) (replay
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "Reached revision %d at %s, with %s\nReplayed %s of timeline %s; %s\n",
 		res.View.KV.Rev(), moment.Format(res.Time), phrase.Count(res.View.KV.Keys(), "key"),
 		phrase.Count(res.Commands, "command"), res.Base.Timeline, describeChecks(res.Checks))
-	return res, err
+	if err != nil || o.skipRevocations {
+		return res, err
+	}
+	view, repeated, err := replay.RepeatRevocations(ctx, v, res, archiveflags.Progress(cmd.ErrOrStderr()))
+	if err != nil {
+		return res, err
+	}
+	for _, r := range repeated {
+		termescape.Fprintf(cmd.OutOrStdout(), "Repeated the revocation of %s from %s\n",
+			cmp.Or(r.User, "token "+r.Token), moment.Format(r.Time))
+	}
+	if hasAdministrator(res.View) && !hasAdministrator(view) {
+		fmt.Fprintln(cmd.ErrOrStderr(), "Warning: no identity with the root role remains. "+
+			"Unless you have a root password, start the restored member once with --new-admin-profile.")
+	}
+	res.View = view
+	return res, nil
+}
+
+func hasAdministrator(v *machine.View) bool {
+	return slices.ContainsFunc(v.Auth.Identities(), (*enroll.Identity).IsAdmin)
 }
 
 func (o *restoreOptions) writeDataDir(ctx context.Context, cmd *cobra.Command) (err error) {
@@ -123,6 +155,7 @@ func (o *restoreOptions) writeDataDir(ctx context.Context, cmd *cobra.Command) (
 		return err
 	}
 	err = target.Restore(cmd.OutOrStdout(), cmd.ErrOrStderr(), func(cfg restore.Config, opts restore.Options) (int64, error) {
+		opts.RevocationsRepeated = !o.skipRevocations
 		return restore.State(ctx, cfg, res.View, opts)
 	})
 	// An age, or the newest state, means another moment by the time that the next host restores it.

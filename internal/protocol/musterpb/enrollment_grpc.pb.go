@@ -171,13 +171,13 @@ type EnrollmentClient interface {
 	GroupList(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
 	// GroupChange creates, changes or deletes a host group. The listed hosts join the group, and so
 	// does the token with the given ID, together with those of its hosts that are in no other group. It needs
-	// authentication and feature level 4.
+	// authentication.
 	//
 	//	Request:  {"name": string, "create"?: boolean, "delete"?: boolean, "grant"?: Rights,
 	//	           "withdraw"?: Rights, "hosts"?: [string], "token"?: string}
 	//	Response: Group
 	GroupChange(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
-	// GroupSet creates a host group or replaces its rights. A change needs feature level 5. "running" lists
+	// GroupSet creates a host group or replaces its rights. "running" lists
 	// the withdrawn services that have instances; unless "force" is set, nothing was changed then.
 	//
 	//	Request:  {"want": Rights, "dry_run"?: bool, "force"?: bool}
@@ -197,8 +197,7 @@ type EnrollmentClient interface {
 	//	Response: [{"kind": "user" | "identity" | "group" | "token", "name": string,
 	//	            "roles"?: [string], "local_roles"?: [string], "group"?: string}]
 	RoleHolders(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
-	// TokenReinstate makes a token for several hosts usable again, or for longer. It needs authentication and
-	// feature level 5.
+	// TokenReinstate makes a token for several hosts usable again, or for longer. It needs authentication.
 	//
 	//	Request:  {"token": string, "ttl"?: duration}
 	//	Response: Grant
@@ -237,7 +236,7 @@ type EnrollmentClient interface {
 	//	Response: Status
 	TrustLifetime(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
 	// TrustAddresses replaces the cluster's stable addresses, each a host with an optional port. It
-	// needs authentication and feature level 4.
+	// needs authentication.
 	//
 	//	Request:  [string]
 	//	Response: Status
@@ -590,13 +589,13 @@ type EnrollmentServer interface {
 	GroupList(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
 	// GroupChange creates, changes or deletes a host group. The listed hosts join the group, and so
 	// does the token with the given ID, together with those of its hosts that are in no other group. It needs
-	// authentication and feature level 4.
+	// authentication.
 	//
 	//	Request:  {"name": string, "create"?: boolean, "delete"?: boolean, "grant"?: Rights,
 	//	           "withdraw"?: Rights, "hosts"?: [string], "token"?: string}
 	//	Response: Group
 	GroupChange(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
-	// GroupSet creates a host group or replaces its rights. A change needs feature level 5. "running" lists
+	// GroupSet creates a host group or replaces its rights. "running" lists
 	// the withdrawn services that have instances; unless "force" is set, nothing was changed then.
 	//
 	//	Request:  {"want": Rights, "dry_run"?: bool, "force"?: bool}
@@ -616,8 +615,7 @@ type EnrollmentServer interface {
 	//	Response: [{"kind": "user" | "identity" | "group" | "token", "name": string,
 	//	            "roles"?: [string], "local_roles"?: [string], "group"?: string}]
 	RoleHolders(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
-	// TokenReinstate makes a token for several hosts usable again, or for longer. It needs authentication and
-	// feature level 5.
+	// TokenReinstate makes a token for several hosts usable again, or for longer. It needs authentication.
 	//
 	//	Request:  {"token": string, "ttl"?: duration}
 	//	Response: Grant
@@ -656,7 +654,7 @@ type EnrollmentServer interface {
 	//	Response: Status
 	TrustLifetime(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
 	// TrustAddresses replaces the cluster's stable addresses, each a host with an optional port. It
-	// needs authentication and feature level 4.
+	// needs authentication.
 	//
 	//	Request:  [string]
 	//	Response: Status

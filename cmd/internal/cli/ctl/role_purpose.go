@@ -54,11 +54,13 @@ type prefixRole struct {
 // createRole creates the missing parts of the role. It returns the role's permissions in the form
 // "read PREFIX".
 func (r prefixRole) createRole(ctx context.Context, auth pb.AuthClient) (grants []string, _ error) {
-	if _, err := auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: r.name}); err != nil && !isEtcdError(err, rpctypes.ErrGRPCRoleAlreadyExist) {
+	_, err := auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: r.name})
+	if err != nil && !isEtcdError(err, rpctypes.ErrGRPCRoleAlreadyExist) {
 		return nil, err
 	}
 	for _, perm := range r.permissions() {
-		if _, err := auth.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{Name: r.name, Perm: perm}); err != nil {
+		grant := &pb.AuthRoleGrantPermissionRequest{Name: r.name, Perm: perm}
+		if _, err := auth.RoleGrantPermission(ctx, grant); err != nil {
 			return nil, err
 		}
 	}

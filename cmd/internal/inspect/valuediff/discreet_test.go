@@ -23,7 +23,7 @@ func TestDiffsForALogQuoteNoUnchangedValue(t *testing.T) {
 		},
 		"another type": {`{"a":{}}`, `{"a":[]}`, "@changed: a", `-  "a": {}|+  "a": []`},
 		"spacing":      {`{"pw":"sesame"}`, `{"pw": "sesame"}`, "@changed: only the formatting", ""},
-		"a line":       {"a\nsesame\nb\n", "x\nsesame\ny\nz\n", "@changed: line 1|@changed: lines 3-4", "-a|+x|-b|+y|+z"},
+		"a line":       {"a\npw\nb\n", "x\npw\ny\nz\n", "@changed: line 1|@changed: lines 3-4", "-a|+x|-b|+y|+z"},
 		"a new line":   {"pw=sesame", "pw=sesame\r\nb\r\n", "@added: line 2", "+b"},
 		"a lost line":  {"a\nsesame\n", "sesame\n", "@removed: line 1", "-a"},
 		"from empty":   {"", "a", "@added: line 1", "+a"},

@@ -19,13 +19,16 @@ func NewGauges(name, help string, labels ...string) Gauges {
 }
 
 // Add adds a series, with a value for each label.
-func (g Gauges) Add(value int, labels ...string) {
+func (g Gauges) Add(value int, labels ...string) { g.AddFloat(float64(value), labels...) }
+
+// AddFloat is like Add, for a value that may not fit an int.
+func (g Gauges) AddFloat(value float64, labels ...string) {
 	// A scrape can have thousands of series, so the parts of each share their allocations.
 	s := &struct {
 		metric dto.Metric
 		gauge  dto.Gauge
 		value  float64
-	}{value: float64(value)}
+	}{value: value}
 	pairs := make([]struct {
 		pair dto.LabelPair
 		text string

@@ -27,24 +27,32 @@ func (in *Insight) ExportNamed(gather func(ctx context.Context) []*dto.MetricFam
 	in.named.Store(&gather)
 }
 
-// namedMetrics returns the metrics for a scraper that may read keys. A scrape's credentials may be
-// meant for a proxy, so wrong ones yield a metric instead of an error.
+// namedMetrics returns the metrics that depend on what the scraper may read. A scrape's credentials
+// may be meant for a proxy, so wrong ones yield a metric instead of an error.
 func (s *Server) namedMetrics(q *http.Request) []*dto.MetricFamily {
-	gather := s.insight.named.Load()
-	if gather == nil {
+	gather, v := s.insight.named.Load(), s.node.View()
+	if gather == nil && len(v.Quotas) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(q.Context(), scrapeLoginTime(q))
 	defer cancel()
 
-	switch ctx, err := s.router.AuthorizeScrape(ctx, q, s.cfg.TLS.Verifies()); {
-	case err == nil:
-		return (*gather)(ctx)
-	case errors.Is(err, access.ErrUnauthenticated):
-		return nil
+	ctx, err := s.router.AuthorizeScrape(ctx, q, s.cfg.TLS.Verifies())
+	if err == nil {
+		v = s.node.View() // it must not be older than the login
+		families := quotaMetrics(v.Quotas, s.visibleQuotas(ctx, v))
+		if gather != nil {
+			families = append(families, (*gather)(ctx)...)
+		}
+		return families
+	}
+
+	families := quotaMetrics(v.Quotas, func(string) bool { return false })
+	if errors.Is(err, access.ErrUnauthenticated) {
+		return families
 	}
 	failed := ops.NewGauges("muster_scrape_login_failed",
 		"1 if the scrape's credentials were refused, so that it lacks the series that name services.")
 	failed.Add(1)
-	return []*dto.MetricFamily{failed.Family}
+	return append(families, failed.Family)
 }

@@ -108,7 +108,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.prefix }} uses {{ $value | humanizePercentage }} of its quota"
-          description: "At 100 % writes that add to this prefix are rejected. Other prefixes are not affected."
+          description: "At 100 % writes that add to this prefix are rejected. Other prefixes are not affected. 'muster ctl quota list' names a hidden prefix."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterprefixquotalow
       - alert: MusterDiskFull
         expr: muster_disk_free_bytes / muster_disk_size_bytes < 0.1

@@ -126,10 +126,14 @@ tests:
       - {series: 'muster_quota_limit_keys{job="muster",instance="m1",prefix="/b/"}', values: 10x40}
       - {series: 'muster_quota_used_keys{job="muster",instance="m1",prefix="/c/"}', values: 5x40}
       - {series: 'muster_quota_limit_keys{job="muster",instance="m1",prefix="/c/"}', values: 10x40}
+      - {series: 'muster_quota_used_keys{job="muster",instance="m1",prefix="(hidden 4)"}', values: 10x40}
+      - {series: 'muster_quota_limit_keys{job="muster",instance="m1",prefix="(hidden 4)"}', values: 10x40}
+      - {series: 'muster_quota_used_keys{job="muster",instance="m1",prefix="(hidden 5)"}', values: 1x40}
+      - {series: 'muster_quota_limit_keys{job="muster",instance="m1",prefix="(hidden 5)"}', values: 1000x40}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
-        exp_samples: [{labels: '{alertname="MusterPrefixQuotaLow"}', value: 2}]
+        exp_samples: [{labels: '{alertname="MusterPrefixQuotaLow"}', value: 3}]
   - name: MusterDiskFull
     interval: 1m
     input_series:

@@ -21,7 +21,8 @@ var metricSections = []metricSection{
 		"Queues, topics and locks", "queue_ topic_ lock_ names_",
 		"These cover what the scraper [may read](../operate/alerts.md#alerts-for-queues-topics-and-locks).",
 	},
-	{"Prefix quotas", "quota_", `Members export these for each [quota](../operate/quotas.md).`},
+	{"Prefix quotas", "quota_", `Members export these for each [quota](../operate/quotas.md).
+If the scraper may not read the prefix, the label is "(hidden N)", for the Nth of all quotas.`},
 	{"Enrollment", "enrollment", "Members export these once they have counted something."},
 	{"Followers", "follow_", `Members export these about the clients that follow a part of the registry, such as agents with "--follow=used".`},
 	{"Links", "link_", `Members export these for each replica that a [link](../operate/links.md) writes. The label "dc" names the remote data centre.

@@ -2,9 +2,7 @@ package v3rpc
 
 import (
 	"context"
-	"fmt"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
@@ -20,18 +18,6 @@ import (
 type quotaServer struct {
 	*member
 	compactsOnDemand func() bool // may be nil
-}
-
-// registerQuotas adds the service and its metrics. reg may be nil.
-func registerQuotas(into grpc.ServiceRegistrar, s quotaServer, reg prometheus.Registerer) error {
-	musterpb.RegisterQuotaServer(into, s)
-	if reg == nil {
-		return nil
-	}
-	if err := reg.Register(newQuotaCollector(s.node)); err != nil {
-		return fmt.Errorf("cannot register the quota metrics: %w", err)
-	}
-	return nil
 }
 
 func (s quotaServer) QuotaSet(ctx context.Context, q *musterpb.PrefixQuota) (*musterpb.PrefixQuotas, error) {

@@ -292,9 +292,7 @@ func (s *Server) register(cfg Config, g *guard) error {
 		log: cfg.Logger, remote: g.carrier.remote,
 	}
 	pb.RegisterAuthServer(into, s.logins)
-	if err := registerQuotas(into, quotaServer{base, cfg.CompactsOnDemand}, cfg.Registerer); err != nil {
-		return err
-	}
+	musterpb.RegisterQuotaServer(into, quotaServer{base, cfg.CompactsOnDemand})
 	musterpb.RegisterBackupServer(into, &backupServer{member: base, limits: s.limits, readLog: cfg.ReadLog, log: cfg.Logger})
 	healthpb.RegisterHealthServer(into, s.health)
 	for _, add := range cfg.Services {

@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"strings"
@@ -81,6 +82,52 @@ func TestQuotasAreSetEnforcedListedAndRemoved(t *testing.T) {
 	expect("--user root:pw quota remove /a/", 0, "Quota on /a/ removed")
 	expect("--user root:pw quota remove /a/", exitError, `not found: "/a/"`)
 	expect("--user ann:pw put /a/2 value", 0, "OK")
+}
+
+func TestScrapeNamesOnlyTheQuotasThatItMayList(t *testing.T) {
+	r := newSettingRig(t)
+	for _, command := range []string{
+		"quota set /acme/ --keys 1", "quota set /mine/ --keys 2", "quota set /zeta/ --keys 3", "put /acme/full x",
+		"role add scraper --for metrics", "role set scraper --keep --read /mine/ --read /zeta/part/",
+		"user add scraper:pw", "user grant-role scraper scraper",
+		"role add auditor --for auditor", "user add auditor:pw", "user grant-role auditor auditor",
+		"user add root:pw", "auth enable",
+	} {
+		r.run("", command, 0)
+	}
+
+	hidden := []string{"(hidden 1)", "(hidden 2)", "(hidden 3)"}
+	for login, labels := range map[string][]string{
+		"":           hidden,
+		"root:wrong": hidden,
+		"scraper:pw": {hidden[0], "/mine/", hidden[2]},
+		"auditor:pw": {"/acme/", "/mine/", "/zeta/"},
+		"root:pw":    {"/acme/", "/mine/", "/zeta/"},
+	} {
+		q, err := http.NewRequestWithContext(t.Context(), http.MethodGet, r.endpoint+"/metrics", nil)
+		r.check(err)
+		if name, password, ok := strings.Cut(login, ":"); ok {
+			q.SetBasicAuth(name, password)
+		}
+		resp, err := http.DefaultClient.Do(q)
+		r.check(err)
+		body, err := io.ReadAll(resp.Body)
+		r.check(err)
+		resp.Body.Close()
+
+		want := []string{fmt.Sprintf("muster_quota_used_keys{prefix=%q} 1\n", labels[0])}
+		for i, label := range labels {
+			want = append(want, fmt.Sprintf("muster_quota_limit_keys{prefix=%q} %d\n", label, i+1))
+		}
+		for _, series := range want {
+			if !strings.Contains(string(body), series) {
+				t.Errorf("the scrape of %q lacks %s", login, series)
+			}
+		}
+		if labels[0] == hidden[0] && (strings.Contains(string(body), "acme") || strings.Contains(string(body), "zeta")) {
+			t.Errorf("the scrape of %q names a hidden prefix:\n%s", login, body)
+		}
+	}
 }
 
 func TestDoctorWarnsOfHistoryOnlyWithQuotasAndWithoutCompaction(t *testing.T) {

@@ -139,8 +139,8 @@ func (f *failover) rejectedHistory(ctx context.Context, m *member, e *binding.Ep
 }
 
 // verifyMember checks a member's identity once per connection, before any call is sent to the
-// member. Without this check, a member that does not support history IDs would execute a call meant
-// for another cluster.
+// member. Without this check, etcd, which has no history IDs, would execute a call meant for
+// another cluster.
 func (f *failover) verifyMember(ctx context.Context, m *member, token string) error {
 	needed := func(e *binding.Epoch) bool {
 		s := m.identity.Load()

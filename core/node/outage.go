@@ -125,8 +125,8 @@ func (n *Node) mayServeAlone() bool {
 	return self.Started() && v.Level >= machine.Floor && v.History.Known() && n.Replayed() && !n.removalReported.Load()
 }
 
-// recordConfirmed stores t in the lock file, whose content earlier releases ignore. Their recovery
-// would fail on a file of its own. A write that fails or is lost only makes the data seem older.
+// recordConfirmed stores t in the lock file. A write that fails or is lost only makes the data seem
+// older.
 func (n *Node) recordConfirmed(t time.Time) {
 	if lock, ok := n.unlock.(io.WriterAt); ok {
 		_, _ = lock.WriteAt(binary.BigEndian.AppendUint64(nil, uint64(t.UnixNano())), 0)

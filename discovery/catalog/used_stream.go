@@ -108,7 +108,7 @@ func (u *follower) run() {
 		}
 		if status.Code(err) == codes.Unimplemented {
 			u.fallBack(first)
-			u.awaitUpgrade()
+			u.awaitRetry()
 			continue
 		}
 		u.recordFailure(err, s.live)
@@ -120,9 +120,9 @@ func (u *follower) run() {
 	}
 }
 
-// awaitUpgrade waits until it is time to try leaving the fallback. That is soon if the user may not
+// awaitRetry waits until it is time to try leaving the fallback. That is soon if the user may not
 // read the whole registry, because the catalog then gets no data at all.
-func (u *follower) awaitUpgrade() {
+func (u *follower) awaitRetry() {
 	step := (u.pingInterval() + rand.N(u.pingInterval())) / 2
 	for range fallbackRetries {
 		if !retry.Sleep(u.ctx, step) || errors.Is(u.wholeErr(), sdk.ErrPermissionDenied) {
@@ -368,7 +368,7 @@ func (s *session) publish(f *follow.Frame, reread bool, now time.Time) error {
 // confirm records that the topics were current a given time ago.
 func (u *follower) confirm(now time.Time, age time.Duration, firstOfStream bool) {
 	u.mu.Lock()
-	recovered, upgraded := u.mu.failed, u.mu.fallback
+	recovered, migrated := u.mu.failed, u.mu.fallback
 	at := now.Add(-age)
 	if !u.mu.heard.IsZero() && u.mu.confirmed.After(at) {
 		at = u.mu.confirmed
@@ -376,7 +376,7 @@ func (u *follower) confirm(now time.Time, age time.Duration, firstOfStream bool)
 	u.mu.usedFreshness, u.mu.fallback = usedFreshness{confirmed: at, heard: now}, false
 	u.mu.Unlock()
 	switch {
-	case upgraded:
+	case migrated:
 		u.c.logger.Info("the members now serve topics; following only those in use")
 	case recovered:
 		u.c.logger.Info("the followed topics are current again")

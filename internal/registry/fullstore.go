@@ -17,9 +17,9 @@ import (
 // were deleted instead to take them out of traffic. Such an error also matches sdk.ErrNoSpace.
 //
 // Members reserve space above the quota for health, drains and overrides. This error occurs only
-// when that reserve is used up too, or while a member runs a release that has no reserve.
-// Registrars register the instances again once the store has free space. If the refused write was
-// an override, it must then be set again.
+// when that reserve is used up too, or if the server is etcd, which has none. Registrars register
+// the instances again once the store has free space. If the refused write was an override, it must
+// then be set again.
 var ErrRemoved = errors.New("removed from the registry instead, until the store has free space")
 
 // preferRemoved returns the more informative of two errors from a full store; a may be nil.

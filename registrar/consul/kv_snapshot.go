@@ -188,9 +188,9 @@ func (a *API) readAllowed(ctx context.Context, q keyQuery) (res sdk.TxnResult, r
 	if denied(false, false) || err != nil {
 		return res, ran, err
 	}
-	// Permission to read a key includes its lock record, unless some members do not support
-	// locks. Ask for the records again, so that a held key does not look free to a caller
-	// who was granted access a moment ago.
+	// Permission to read a key includes its lock record, unless the server is etcd. Ask for the
+	// records again, so that a held key does not look free to a caller who was granted access a
+	// moment ago.
 	_ = denied(false, true) && denied(q.flags, false) && denied(false, false)
 	return res, ran, err
 }

@@ -288,7 +288,7 @@ func (f *Feed) recordPing(before *freshness, start time.Time, rev int64, err err
 		ask()
 	}
 	if f.binding.Current().ID != s.epoch.ID {
-		// the cluster was upgraded and now reports a history ID, which the mirror needs
+		// the cluster now reports a history ID, as after a migration, and the mirror needs it
 		chanutil.Signal(f.resync)
 	}
 }

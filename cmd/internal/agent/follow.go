@@ -149,7 +149,7 @@ func (p *followPart) describe(s *partStatus, snapshot *catalog.Snapshot) followS
 	}
 	switch {
 	case following.Fallback:
-		s.Summary += "; follows everything despite --follow=used, until the members are upgraded"
+		s.Summary += "; follows everything despite --follow=used, because the server is etcd"
 	case d.Whole && following.AllInUse:
 		s.Summary += "; follows everything despite --follow=used, while a client or template lists the whole registry"
 	case d.Whole:

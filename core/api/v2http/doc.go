@@ -56,8 +56,6 @@
 //   - A short TTL is raised to the minimum lease TTL, which is one and a half election timeouts.
 //   - A node shows the expiration computed when its TTL was set, even if a v3 client renews the
 //     lease. Keys attached to leases granted through v3 show no expiration.
-//   - During an upgrade the cluster accepts v2 writes once all members support machine.Origin.
-//     Without that support, an expiring directory would leave its contents behind.
 //   - /v2/stats/self has no append counts and no leader start time. /v2/stats/store counts the
 //     requests to this member, and counts ended leases as expirations.
 //   - There is no guest access: with authentication enabled, anonymous requests are rejected.

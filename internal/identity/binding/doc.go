@@ -8,7 +8,7 @@
 //
 // Some of the identifiers in an Identity may be unknown. An unknown identifier never conflicts with
 // a known one. The epoch therefore continues when a binding learns an identifier, as it does when
-// the members are upgraded. There is one exception: if a member has reported a history ID and later
+// Muster replaces etcd. There is one exception: if a member has reported a history ID and later
 // reports none, it belongs to another cluster. See [Binding.MissesHistory].
 //
 // All methods are safe for concurrent use.

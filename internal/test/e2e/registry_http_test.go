@@ -338,12 +338,6 @@ func TestDrainWaitReturnsAfterPropagation(t *testing.T) {
 	if r.code == 0 || !strings.Contains(r.stderr, "has not yet reached member "+c.Members[1].Name) {
 		t.Errorf("with a member stopped: exit code %d, %s%s", r.code, r.stdout, r.stderr)
 	}
-	// Imitate the liveness probe of the DNS server from release 0.1.0, which does not support
-	// drains.
-	get(t, connect(t, c.Members[0].Client), "/muster/v1/")
-	if r := ctl("service", "drain", "web.shop/web-2", "--wait=1s"); r.code == 0 || !strings.Contains(r.stderr, "a client of release 0.1.0") {
-		t.Errorf("with a program of the first release: exit code %d, %s%s", r.code, r.stdout, r.stderr)
-	}
 }
 
 // An acknowledged write must appear in the first snapshot of any later stream, on any member.

@@ -35,7 +35,7 @@ type Epoch struct {
 // A reading is an epoch as the cluster reported it.
 type reading struct {
 	Epoch
-	header *pb.ResponseHeader // nil if the member does not support authentication
+	header *pb.ResponseHeader // nil if the server is etcd 3.4
 	began  time.Time          // when the request was sent
 	serial uint64             // orders the readings by when they began
 }

@@ -160,7 +160,7 @@ func (p *Proxy) forward(ctx context.Context, q *http.Request) (*http.Response, e
 			p.last.Store(&endpoint)
 			return r, nil
 		default:
-			// Another member may be healthier, or run a release that has the route.
+			// Another member may be healthier, or have the route during an upgrade.
 			body, _ := io.ReadAll(io.LimitReader(r.Body, budget.Small))
 			r.Body.Close()
 			r.Body, failed = io.NopCloser(bytes.NewReader(body)), r

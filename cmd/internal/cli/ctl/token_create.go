@@ -92,10 +92,6 @@ token keeps that identity's services unless --services is given, and its roles u
 			if err != nil {
 				return err
 			}
-			if resp.Grant.Group != req.Group || resp.Grant.Ephemeral != req.Ephemeral {
-				_, _ = callEnrollment(ctx, v, enrolladmin.TokenRevoke, resp.Grant.ID) // nobody has its secret anyway
-				return &failure{code: exitError, text: "this member does not support --group and --ephemeral", hint: "upgrade all members"}
-			}
 			if list := termescape.ShellArgs(resp.Withheld...); list != "" {
 				v.notef("Warning: the token lacks the stable address, which was set before a restore or recovery. "+
 					"If that leads to this cluster, run %s, and create the token again.\n",

@@ -42,7 +42,10 @@ var trees = []rule{
 	{"recipes", "sdk client identity keyspace limit protocol testutil/prereq", "recipes are clients of the core"},
 	{"diagnosis", libraries, "the rules of diagnosis read the state of the core and the registry"},
 	{"registry/hub registry/sweep", libraries + " diagnosis", "these run in a member"},
-	{"registry/.", "sdk client/paging keyspace registry/consuldef", "the registry's records need only the SDK"},
+	{
+		"registry/.", "sdk client/paging keyspace protocol registry/consuldef",
+		"the registry's records need only the SDK",
+	},
 	{
 		"registry", "sdk client/paging discovery identity keyspace",
 		"helpers for the registry's readers are built on its records and catalog",
@@ -66,7 +69,8 @@ var trees = []rule{
 	{". internal", "", "these packages only document the others"},
 }
 
-const libraries = "core sdk recipes discovery dnsserver registrar client identity keyspace limit process protocol registry"
+const libraries = "core sdk recipes discovery dnsserver registrar " +
+	"client identity keyspace limit process protocol registry"
 
 // support lists the directories whose importers are decided by trees alone.
 const support = everywhere + ` internal/client/... internal/identity/... internal/keyspace/...

@@ -143,6 +143,6 @@ func (r *Registrar) NodeAddr(ctx context.Context) (string, error) {
 		return cfg.Node.Addr, nil
 	}
 	// r.resolver keeps state that belongs to the agent's goroutine.
-	own := newResolver(cfg.Store.Endpoints, func() ([]string, error) { return memberURLs(ctx, r.store) })
+	own := newResolver(cfg.Store.Endpoints, func() ([]string, error) { return r.store.Members(ctx) })
 	return own.resolve(cfg.Node.Addr)
 }

@@ -120,10 +120,8 @@ const minPatientTTL = 20 * time.Second
 // withTimeout returns the context for a store call. The SDK's client waits longer for a slow member, if
 // the lease allows that.
 func (a *agent) withTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
-	if a.usesClient() {
-		ctx = clientinfo.Background(ctx, timeout)
-	}
-	if a.usesClient() && a.ttl >= minPatientTTL {
+	ctx = clientinfo.Background(ctx, timeout)
+	if a.ttl >= minPatientTTL {
 		return context.WithCancel(ctx)
 	}
 	return context.WithTimeout(ctx, timeout)

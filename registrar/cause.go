@@ -96,7 +96,7 @@ func (a *agent) deregisterWithCause(ctx context.Context, refs []registry.Ref, no
 	}
 
 	for _, cause := range slices.Sorted(maps.Keys(byCause)) {
-		if err := a.deregister(removal.WithCause(ctx, cause), byCause[cause]); err != nil {
+		if err := a.deregister(ctx, cause, byCause[cause]); err != nil {
 			return err
 		}
 	}

@@ -15,7 +15,7 @@ import (
 func (a *agent) withoutOriginals(
 	ctx context.Context, desired map[registry.Ref]desiredRecord, refs []registry.Ref,
 ) (allowed []registry.Ref, err error) {
-	if _, canAsk := a.store.(leaseTimer); !a.file.copied || !canAsk {
+	if !a.file.copied {
 		return refs, nil
 	}
 

@@ -13,6 +13,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/musterhq/muster/internal/protocol/removal"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
@@ -126,13 +127,13 @@ func (f *fake) Revoke(ctx context.Context, id int64) error {
 	return nil
 }
 
-func (f *fake) Register(_ context.Context, lease int64, regs ...registry.Registration) error {
+func (f *fake) Register(_ context.Context, lease int64, regs ...registry.Registration) (int64, error) {
 	if err := f.enter(); err != nil {
-		return err
+		return 0, err
 	}
 	defer f.mu.Unlock()
 	if _, ok := f.leases[lease]; !ok {
-		return fmt.Errorf("register: %w", sdk.ErrLeaseNotFound)
+		return 0, fmt.Errorf("register: %w", sdk.ErrLeaseNotFound)
 	}
 	var errs []error
 	for _, reg := range regs {
@@ -160,7 +161,7 @@ func (f *fake) Register(_ context.Context, lease int64, regs ...registry.Registr
 	if len(errs) < len(regs) {
 		f.writes++
 	}
-	return errors.Join(errs...)
+	return 0, errors.Join(errs...)
 }
 
 func (f *fake) SetHealth(_ context.Context, lease int64, health map[registry.Ref]registry.Health) error {
@@ -183,7 +184,7 @@ func (f *fake) SetHealth(_ context.Context, lease int64, health map[registry.Ref
 	return nil
 }
 
-func (f *fake) Deregister(_ context.Context, lease int64, refs ...registry.Ref) error {
+func (f *fake) Deregister(_ context.Context, _ removal.Cause, lease int64, refs ...registry.Ref) error {
 	if err := f.enter(); err != nil {
 		return err
 	}
@@ -218,6 +219,8 @@ func (f *fake) Members(context.Context) ([]string, error) {
 	defer f.mu.Unlock()
 	return f.members, nil
 }
+
+func (*fake) History() string { return "" }
 
 // set runs fn with the lock held, to change the store without involving the registrar.
 func (f *fake) set(fn func(*fake)) {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/protocol/removal"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
@@ -107,13 +108,13 @@ func (s *strictStore) Revoke(ctx context.Context, lease int64) error {
 	return s.fake.Revoke(ctx, lease)
 }
 
-func (s *strictStore) Register(ctx context.Context, lease int64, regs ...registry.Registration) error {
+func (s *strictStore) Register(ctx context.Context, lease int64, regs ...registry.Registration) (int64, error) {
 	var refs []registry.Ref
 	for _, reg := range regs {
 		refs = append(refs, reg.Instance.Ref())
 	}
 	if err := s.admit(true, lease, refs...); err != nil {
-		return err
+		return 0, err
 	}
 	return s.fake.Register(ctx, lease, regs...)
 }
@@ -125,11 +126,11 @@ func (s *strictStore) SetHealth(ctx context.Context, lease int64, health map[reg
 	return s.fake.SetHealth(ctx, lease, health)
 }
 
-func (s *strictStore) Deregister(ctx context.Context, lease int64, refs ...registry.Ref) error {
+func (s *strictStore) Deregister(ctx context.Context, cause removal.Cause, lease int64, refs ...registry.Ref) error {
 	if err := s.admit(false, 0, refs...); err != nil {
 		return err
 	}
-	return s.fake.Deregister(ctx, lease, refs...)
+	return s.fake.Deregister(ctx, cause, lease, refs...)
 }
 
 func (s *strictStore) Fetch(ctx context.Context, refs ...registry.Ref) (map[registry.Ref]registry.Record, error) {

@@ -13,7 +13,7 @@ import (
 // startForHost starts a registrar as the agent does, and returns a function that returns its lease.
 func startForHost(t *testing.T, f *fake, cfg Config) (*Registrar, func() hostrecord.Lease) {
 	var lease atomic.Pointer[hostrecord.Lease]
-	r, err := Open(t.Context(), cfg, Options{Store: f, Internal: hostrecord.Hooks{OnLease: func(l hostrecord.Lease) { lease.Store(&l) }}})
+	r, err := Open(t.Context(), cfg, Options{Store: f, OnLease: func(l hostrecord.Lease) { lease.Store(&l) }})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/internal/protocol/pulse"
+	"github.com/musterhq/muster/internal/protocol/removal"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
@@ -49,16 +50,9 @@ func (a *agent) adoptLease(m leaseState) {
 	}
 }
 
-// historyReporter is implemented by the Store that NewStore returns.
-type historyReporter interface{ History() string }
-
 // storeHistory returns the history ID that the store's client is bound to, if it is known.
 func (a *agent) storeHistory() historyid.ID {
-	s, ok := a.store.(historyReporter)
-	if !ok {
-		return historyid.ID{}
-	}
-	id, _ := historyid.Parse(s.History()) // an invalid ID counts as unknown
+	id, _ := historyid.Parse(a.store.History()) // an invalid ID counts as unknown
 	return id
 }
 
@@ -214,7 +208,8 @@ func (a *agent) replaceLease(ctx context.Context, desired map[registry.Ref]desir
 			continue
 		}
 		err = a.call(ctx, func(ctx context.Context) error {
-			return a.store.Register(ctx, a.lease, registry.Registration{Instance: in, Health: stored[ref].health})
+			_, err := a.store.Register(ctx, a.lease, registry.Registration{Instance: in, Health: stored[ref].health})
+			return err
 		})
 		if _, err = registry.Conflicts(err); err != nil && !isRejection(err) {
 			return err
@@ -238,7 +233,9 @@ func (a *agent) retireFormer(ctx context.Context, desired map[registry.Ref]desir
 			return wanted
 		})
 		if len(removed) > 0 {
-			_ = a.callBatch(ctx, len(removed), func(ctx context.Context) error { return a.store.Deregister(ctx, former.id, removed...) })
+			_ = a.callBatch(ctx, len(removed), func(ctx context.Context) error {
+				return a.store.Deregister(ctx, removal.Deregistered, former.id, removed...)
+			})
 		}
 	}
 	if former.revoke && a.call(ctx, func(ctx context.Context) error { return a.store.Revoke(ctx, former.id) }) == nil {
@@ -255,7 +252,7 @@ func (a *agent) retireFormer(ctx context.Context, desired map[registry.Ref]desir
 		for ref := range unwanted {
 			records, _ := a.store.Fetch(ctx, ref)
 			if in := records[ref].Instance; in.Owner == a.owner && in.Epoch <= a.epoch && !a.awaits(in.Source) {
-				_ = a.store.Deregister(ctx, former.id, ref)
+				_ = a.store.Deregister(ctx, removal.Deregistered, former.id, ref)
 			}
 		}
 		return nil
@@ -263,7 +260,7 @@ func (a *agent) retireFormer(ctx context.Context, desired map[registry.Ref]desir
 }
 
 // leave deregisters all instances and revokes the lease. If it fails, the lease is left to expire.
-func (a *agent) leave(ctx context.Context) error {
+func (a *agent) leave(ctx context.Context, cause removal.Cause) error {
 	a.draining = false
 	if a.lease == 0 || a.spare || a.historyChanged() {
 		a.dropLease()
@@ -280,7 +277,7 @@ func (a *agent) leave(ctx context.Context) error {
 	if len(refs) > 0 {
 		// Deregister before revoking. Readers cannot distinguish a revoked lease from an expired
 		// one, so a revocation alone would look like a crash.
-		_ = a.store.Deregister(ctx, a.lease, refs...)
+		_ = a.store.Deregister(ctx, cause, a.lease, refs...)
 	}
 	if err := a.store.Revoke(ctx, a.lease); err != nil && !errors.Is(err, sdk.ErrLeaseNotFound) && !a.isRefusedAndEmpty(ctx, a.lease, err) {
 		return err

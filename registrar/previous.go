@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/protocol/removal"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
@@ -101,7 +102,9 @@ func (a *agent) removeEarlier(
 		if !ok || !exited && !a.missedRenewal(ctx, rec.Lease) {
 			continue
 		}
-		err = a.call(ctx, func(ctx context.Context) error { return a.store.Deregister(ctx, rec.Lease, ref) })
+		err = a.call(ctx, func(ctx context.Context) error {
+			return a.store.Deregister(ctx, removal.Deregistered, rec.Lease, ref)
+		})
 		if isRejection(err) {
 			// The attempt to register the instance will report the reason for the rejection.
 			continue
@@ -117,22 +120,13 @@ func (a *agent) removeEarlier(
 	return removed, nil
 }
 
-// leaseTimer is implemented by the Store that NewStore returns.
-type leaseTimer interface {
-	TimeToLive(ctx context.Context, lease int64) (sdk.LeaseInfo, error)
-}
-
 // missedRenewal reports whether another registrar's lease is known to have used up half of its TTL.
 // A running registrar renews its lease after a third. The cluster may keep such a lease for minutes
 // after it has expired.
 func (a *agent) missedRenewal(ctx context.Context, lease int64) bool {
-	s, ok := a.store.(leaseTimer)
-	if !ok {
-		return false
-	}
 	var info sdk.LeaseInfo
 	err := a.call(ctx, func(ctx context.Context) (err error) {
-		info, err = s.TimeToLive(ctx, lease)
+		info, err = a.store.TimeToLive(ctx, lease)
 		return err
 	})
 	return err == nil && hostrecord.MissedRenewal(info.Remaining, info.Granted)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/protocol/removal"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
@@ -81,8 +82,8 @@ func (a *agent) reportHealth(ctx context.Context, get func() map[registry.Ref]de
 	}
 }
 
-func (a *agent) deregister(ctx context.Context, refs []registry.Ref) error {
-	if err := a.remove(ctx, refs); err != nil {
+func (a *agent) deregister(ctx context.Context, cause removal.Cause, refs []registry.Ref) error {
+	if err := a.remove(ctx, cause, refs); err != nil {
 		return err
 	}
 	for _, ref := range refs {
@@ -94,8 +95,11 @@ func (a *agent) deregister(ctx context.Context, refs []registry.Ref) error {
 }
 
 // remove deletes the keys of instances. The transaction has no put, so a full store accepts it.
-func (a *agent) remove(ctx context.Context, refs []registry.Ref) error {
-	if err := a.callBatch(ctx, len(refs), func(ctx context.Context) error { return a.store.Deregister(ctx, a.lease, refs...) }); err != nil {
+func (a *agent) remove(ctx context.Context, cause removal.Cause, refs []registry.Ref) error {
+	err := a.callBatch(ctx, len(refs), func(ctx context.Context) error {
+		return a.store.Deregister(ctx, cause, a.lease, refs...)
+	})
+	if err != nil {
 		return err
 	}
 	for _, ref := range refs {
@@ -199,7 +203,7 @@ func (a *agent) register(
 	}
 	var rev int64
 	err = a.callBatch(ctx, len(regs), func(ctx context.Context) (err error) {
-		rev, err = register(ctx, a.store, a.lease, regs)
+		rev, err = a.store.Register(ctx, a.lease, regs...)
 		return err
 	})
 	conflicts, rest := registry.Conflicts(err)

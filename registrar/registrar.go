@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/ctxutil"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/protocol/removal"
 	"github.com/musterhq/muster/internal/registry"
 )
 
@@ -46,8 +47,17 @@ type Options struct {
 	// NoEarlyDetection makes checks probe only at their intervals, even if an application has
 	// stopped listening. See package probe.
 	NoEarlyDetection bool
-	// Internal is for Muster's own programs. Leave it zero.
-	Internal hostrecord.Hooks
+	// OnLease, if set, is called after each round of the registrar's work, and must not block. The
+	// registrar then holds a lease even while it has no services.
+	OnLease func(hostrecord.Lease)
+	// OnHeld, if set, is called after each round with the lease's ID, or 0 if there is none. It must
+	// not block, and is not called while a renewal is overdue.
+	OnHeld func(id int64)
+	// Key, if set, returns the host's key. When that changes, the registrar moves its instances to a
+	// new lease, because the cluster removes what a host's former key registered.
+	Key func() string
+	// Rights signals a change of the host's rights, which the registrar then acts on at once.
+	Rights <-chan struct{}
 }
 
 // ErrClosed is returned by methods of a Registrar that was closed.
@@ -66,8 +76,8 @@ type Registrar struct {
 	reports *reportFile
 	opened  time.Time
 	wake    chan struct{}
-	rights  <-chan struct{} // see hostrecord.Hooks
-	onHeld  func(id int64)  // likewise; may be nil
+	rights  <-chan struct{} // Options.Rights
+	onHeld  func(id int64)  // Options.OnHeld; may be nil
 	cancel  context.CancelFunc
 	ended   chan struct{} // closed when the agent's goroutine has ended
 
@@ -166,8 +176,8 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		return nil, err
 	}
 	r := &Registrar{store: opts.Store, logger: opts.Logger, file: file, wake: make(chan struct{}, 1), ended: make(chan struct{})}
-	r.mayFollow, r.observe, r.started = opts.MayFollow, opts.Internal.OnLease, make(chan struct{})
-	r.rights, r.onHeld = opts.Internal.Rights, opts.Internal.OnHeld
+	r.mayFollow, r.observe, r.started = opts.MayFollow, opts.OnLease, make(chan struct{})
+	r.rights, r.onHeld = opts.Rights, opts.OnHeld
 	r.opened, r.mu.cfg, r.mu.provided = time.Now(), cfg, map[registry.CheckKind]probeFunc{}
 	r.defining.sources, r.defining.addrs = map[string]map[registry.Ref]ServiceConfig{}, map[string]string{}
 	r.defining.holds, r.defining.leaving = map[string]map[string]string{}, map[registry.Ref]definition{}
@@ -185,14 +195,14 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		adopted: map[registry.Ref]bool{}, trackers: map[registry.Ref]*healthTracker{},
 		rejected: map[registry.Ref]*rejection{},
 		draining: opts.ResumeDrain && mem.Draining, nodeAddr: r.nodeAddr, lapses: map[registry.Ref]time.Time{},
-		awaits: r.Awaits, keepLease: r.observe != nil, holders: map[registry.Ref]string{}, key: opts.Internal.Key,
+		awaits: r.Awaits, keepLease: r.observe != nil, holders: map[registry.Ref]string{}, key: opts.Key,
 	}
 	r.mu.draining = r.agent.draining
 	r.reports = openReportFile(file, opts.Logger, r.checksToSave, r.wakeAgent)
 	r.agent.adoptLease(mem)
 	r.resolver = newResolver(cfg.Store.Endpoints, func() (urls []string, err error) {
 		err = r.agent.call(actx, func(ctx context.Context) (err error) {
-			urls, err = memberURLs(ctx, r.store)
+			urls, err = r.store.Members(ctx)
 			return err
 		})
 		return urls, err
@@ -292,7 +302,7 @@ func (r *Registrar) wait(ctx context.Context, next time.Time) {
 	timer := time.NewTimer(time.Until(next))
 	defer timer.Stop()
 	var poll <-chan time.Time
-	if _, ok := a.store.(historyReporter); ok && (a.lease != 0 || a.failures > 0) {
+	if a.lease != 0 || a.failures > 0 {
 		ticker := time.NewTicker(historyPoll)
 		defer ticker.Stop()
 		poll = ticker.C
@@ -479,6 +489,11 @@ func (r *Registrar) warnAboutCommaTags(cfg Config) {
 // seconds for the store. If ctx is done, it gives up earlier, but allows at least one second. If it
 // returns an error, the lease is left to expire. Close may be called more than once.
 func (r *Registrar) Close(ctx context.Context) error {
+	return r.CloseBecause(ctx, removal.Deregistered)
+}
+
+// CloseBecause is like Close, and tells readers the cause of the instances' removal.
+func (r *Registrar) CloseBecause(ctx context.Context, cause removal.Cause) error {
 	if !r.stop(false) {
 		return nil
 	}
@@ -492,7 +507,7 @@ func (r *Registrar) Close(ctx context.Context) error {
 	defer release()
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	err := r.agent.leave(ctx)
+	err := r.agent.leave(ctx, cause)
 	r.file.close()
 	return err
 }

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/protocol/removal"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
@@ -230,7 +231,7 @@ func (a *agent) misleading(desired map[registry.Ref]desiredRecord) (refs []regis
 // still accepts deletes. The instances are registered again once the store accepts their records.
 func (a *agent) withdraw(ctx context.Context, desired map[registry.Ref]desiredRecord, now func() time.Time) error {
 	return a.isolate(ctx, a.misleading(desired), now, func(refs []registry.Ref) error {
-		if err := a.remove(ctx, refs); err != nil {
+		if err := a.remove(ctx, removal.Deregistered, refs); err != nil {
 			return err
 		}
 		for _, ref := range refs {

@@ -27,13 +27,6 @@ type renewal struct {
 	err    error
 }
 
-// usesClient reports whether the store comes from NewStore. Any other gets one call at a time, with a
-// deadline.
-func (a *agent) usesClient() bool {
-	_, ok := a.store.(clientStore)
-	return ok
-}
-
 // startRenewal returns the pending renewal of the current lease, and starts one if there is none.
 func (a *agent) startRenewal(ctx context.Context, now time.Time) *renewal {
 	if a.renewal != nil && a.renewal.lease == a.lease {
@@ -84,7 +77,7 @@ func (a *agent) renew(ctx context.Context, now func() time.Time, meanwhile func(
 	}
 
 	r := a.startRenewal(ctx, now())
-	for meanwhile != nil && a.usesClient() && !chanutil.IsClosed(r.done) {
+	for meanwhile != nil && !chanutil.IsClosed(r.done) {
 		select {
 		case <-r.done:
 		case <-time.After(reportEvery):
@@ -107,7 +100,7 @@ func (a *agent) renew(ctx context.Context, now func() time.Time, meanwhile func(
 // renewDuring runs a call, and renews the lease if that becomes due meanwhile. It leaves a refused
 // renewal to the next pass.
 func (a *agent) renewDuring(ctx context.Context, call func() error) error {
-	if !a.usesClient() || a.lease == 0 {
+	if a.lease == 0 {
 		return call()
 	}
 

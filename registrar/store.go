@@ -5,41 +5,33 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/protocol/pulse"
+	"github.com/musterhq/muster/internal/protocol/removal"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
 // Store is the Registrar's interface to the cluster. It manages one lease and the registrations
 // under it. Methods must return when ctx is done, and must report an expired or revoked lease as
-// sdk.ErrLeaseNotFound.
-//
-// A Store may also implement [MemberLister]. A registrar on the same host as a member can then
-// avoid registering a loopback address.
+// sdk.ErrLeaseNotFound. They may be called concurrently. A context without a deadline comes from
+// clientinfo.Background, which limits the call.
 type Store interface {
 	Grant(ctx context.Context, ttl time.Duration) (sdk.Lease, error)
 	KeepAlive(ctx context.Context, lease int64) (sdk.Lease, error)
+	TimeToLive(ctx context.Context, lease int64) (sdk.LeaseInfo, error)
 	// Keys lists the keys that the lease holds.
 	Keys(ctx context.Context, lease int64) ([]string, error)
 	Revoke(ctx context.Context, lease int64) error
-	// The remaining methods behave like those of registry.Registry.
-	Register(ctx context.Context, lease int64, regs ...registry.Registration) error
-	SetHealth(ctx context.Context, lease int64, health map[registry.Ref]registry.Health) error
-	Deregister(ctx context.Context, lease int64, refs ...registry.Ref) error
-	Fetch(ctx context.Context, refs ...registry.Ref) (map[registry.Ref]registry.Record, error)
-}
-
-// MemberLister is an optional interface of a [Store]. The result of [NewStore] implements it.
-type MemberLister interface {
 	// Members returns the client and peer URLs that the cluster's members advertise.
 	Members(ctx context.Context) ([]string, error)
-}
+	// History returns the history ID that the client is bound to, or "" while it is unknown.
+	History() string
 
-// memberURLs returns the members' URLs, or nil if s is not a MemberLister.
-func memberURLs(ctx context.Context, s Store) ([]string, error) {
-	if lister, ok := s.(MemberLister); ok {
-		return lister.Members(ctx)
-	}
-	return nil, nil
+	// The remaining methods behave like those of registry.Registry. If Register takes a single
+	// transaction, it also returns its revision.
+	Register(ctx context.Context, lease int64, regs ...registry.Registration) (rev int64, err error)
+	SetHealth(ctx context.Context, lease int64, health map[registry.Ref]registry.Health) error
+	Deregister(ctx context.Context, cause removal.Cause, lease int64, refs ...registry.Ref) error
+	Fetch(ctx context.Context, refs ...registry.Ref) (map[registry.Ref]registry.Record, error)
 }
 
 // NewStore returns a Store that uses c. The registrar does not close c.
@@ -53,13 +45,12 @@ type clientStore struct {
 	members *pulse.MemberCache[[]sdk.Member]
 }
 
-// register is like s.Register. If that takes a single transaction, it also returns its revision.
-func register(ctx context.Context, s Store, lease int64, regs []registry.Registration) (rev int64, err error) {
-	own, ok := s.(clientStore)
-	if !ok {
-		return 0, s.Register(ctx, lease, regs...)
-	}
-	counted := &countingStore{Noted: registry.Noted{Store: own.client}}
+func (s clientStore) Deregister(ctx context.Context, cause removal.Cause, lease int64, refs ...registry.Ref) error {
+	return s.DeregisterBecause(ctx, cause, lease, refs...)
+}
+
+func (s clientStore) Register(ctx context.Context, lease int64, regs ...registry.Registration) (rev int64, err error) {
+	counted := &countingStore{Noted: registry.Noted{Store: s.client}}
 	err = registry.New(registry.Config{Store: counted}).Register(ctx, lease, regs...)
 	if counted.txns == 1 {
 		rev = counted.Rev
@@ -102,7 +93,6 @@ func (s clientStore) Members(ctx context.Context) (urls []string, err error) {
 	return registry.Whereabouts(members)
 }
 
-// History returns the history ID that the client is bound to, or "" while it is unknown.
 func (s clientStore) History() string { return s.client.History() }
 
 func (s clientStore) Revoke(ctx context.Context, lease int64) error {

@@ -23,7 +23,9 @@ func (r *request) get() *pb.RangeRequest {
 }
 
 func (r *request) delete() *pb.DeleteRangeRequest {
-	return &pb.DeleteRangeRequest{Key: r.key, RangeEnd: r.end, PrevKv: r.prevKV}
+	d := &pb.DeleteRangeRequest{Key: r.key, RangeEnd: r.end, PrevKv: r.prevKV}
+	r.internal.Cause.State(d)
+	return d
 }
 
 // Put sets key to value and waits until the write is committed. If it returns [ErrUnknownOutcome],

@@ -2,8 +2,12 @@ package sdk
 
 import (
 	"fmt"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/base/option"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 )
 
 // kind is a set of operations.
@@ -26,10 +30,16 @@ func (k kind) String() string { return kindNames[k] }
 
 // An Option modifies a call or an [Op]. If it does not apply to the operation, the call fails with
 // [ErrInvalid].
-type Option struct {
-	name  string
-	on    kind
-	apply func(*request)
+type Option option.Of[request, clientinfo.RequestOptions]
+
+// newOption returns an option that is valid for the operations in on.
+func newOption(name string, on kind, apply func(*request)) Option {
+	return option.New[Option](func(r *request) {
+		if on&r.kind == 0 && r.misplaced == "" {
+			r.misplaced = name
+		}
+		apply(r)
+	})
 }
 
 type request struct {
@@ -51,18 +61,19 @@ type request struct {
 	created, requireLeader, physical, wantsEnd bool
 
 	progressOn <-chan struct{}
+	internal   clientinfo.RequestOptions
+	misplaced  string // the first option that does not apply to kind
 }
 
 func newRequest(k kind, key string, value []byte, opts []Option) (*request, error) {
 	r := &request{kind: k, key: []byte(key), value: value}
-	for _, o := range opts {
-		if o.apply == nil {
-			return nil, fmt.Errorf("%w: zero-value Option passed to %v; create options with the With… functions", ErrInvalid, k)
-		}
-		if o.on&k == 0 {
-			return nil, fmt.Errorf("%w: %s doesn't apply to %v; remove it", ErrInvalid, o.name, k)
-		}
-		o.apply(r)
+	if slices.ContainsFunc(opts, option.IsZero) {
+		return nil, fmt.Errorf("%w: zero-value Option passed to %v; create options with the With… functions",
+			ErrInvalid, k)
+	}
+	r.internal = option.Apply(r, opts)
+	if r.misplaced != "" {
+		return nil, fmt.Errorf("%w: %s doesn't apply to %v; remove it", ErrInvalid, r.misplaced, k)
 	}
 	if len(r.key) == 0 {
 		if k&(onPut|onGet|onDelete|onWatch) != 0 && !r.wantsEnd {
@@ -97,152 +108,152 @@ const (
 
 // WithLease attaches the key to a lease. The key is deleted when the lease ends.
 func WithLease(id int64) Option {
-	return Option{"WithLease", onPut, func(r *request) { r.lease = id }}
+	return newOption("WithLease", onPut, func(r *request) { r.lease = id })
 }
 
 // WithPrefix selects all keys that begin with the given key. An empty key selects all keys.
 func WithPrefix() Option {
-	return Option{"WithPrefix", onGet | onDelete | onWatch, func(r *request) {
+	return newOption("WithPrefix", onGet|onDelete|onWatch, func(r *request) {
 		r.wantsEnd = true
 		r.end = prefixEnd(r.key)
-	}}
+	})
 }
 
 // WithRange selects the keys from the given key up to, but not including, end.
 func WithRange(end string) Option {
-	return Option{"WithRange", onGet | onDelete | onWatch, func(r *request) {
+	return newOption("WithRange", onGet|onDelete|onWatch, func(r *request) {
 		r.wantsEnd = true
 		r.end = []byte(end)
-	}}
+	})
 }
 
 // WithFromKey selects all keys greater than or equal to the given key.
 func WithFromKey() Option {
-	return Option{"WithFromKey", onGet | onDelete | onWatch, func(r *request) {
+	return newOption("WithFromKey", onGet|onDelete|onWatch, func(r *request) {
 		r.wantsEnd = true
 		r.end = []byte{0}
-	}}
+	})
 }
 
 // WithRev makes a read return the state at revision rev. It makes a watch start at revision rev,
 // inclusive.
 func WithRev(rev int64) Option {
-	return Option{"WithRev", onGet | onWatch, func(r *request) { r.rev = rev }}
+	return newOption("WithRev", onGet|onWatch, func(r *request) { r.rev = rev })
 }
 
 // WithLimit limits the result to n keys. Zero means no limit.
 func WithLimit(n int64) Option {
-	return Option{"WithLimit", onGet, func(r *request) { r.limit = n }}
+	return newOption("WithLimit", onGet, func(r *request) { r.limit = n })
 }
 
 // WithSerializable reads the member's local state without contacting a quorum. The result may be
 // stale.
 func WithSerializable() Option {
-	return Option{"WithSerializable", onGet, func(r *request) { r.serializable = true }}
+	return newOption("WithSerializable", onGet, func(r *request) { r.serializable = true })
 }
 
 // WithKeysOnly omits the values from the result. etcd 3.7 also omits the leases; Muster does not.
 func WithKeysOnly() Option {
-	return Option{"WithKeysOnly", onGet, func(r *request) { r.keysOnly = true }}
+	return newOption("WithKeysOnly", onGet, func(r *request) { r.keysOnly = true })
 }
 
 // WithCountOnly makes the result contain only the number of keys, in GetResult.Count.
 func WithCountOnly() Option {
-	return Option{"WithCountOnly", onGet, func(r *request) { r.countOnly = true }}
+	return newOption("WithCountOnly", onGet, func(r *request) { r.countOnly = true })
 }
 
 // WithPrevKV also returns the previous version of each changed key.
 func WithPrevKV() Option {
-	return Option{"WithPrevKV", onPut | onDelete | onWatch, func(r *request) { r.prevKV = true }}
+	return newOption("WithPrevKV", onPut|onDelete|onWatch, func(r *request) { r.prevKV = true })
 }
 
 // WithSort sorts the result on the member. Any target other than SortByKey makes the member read
 // the whole range.
 func WithSort(target SortTarget, order SortOrder) Option {
-	return Option{"WithSort", onGet, func(r *request) { r.sortTarget, r.sortOrder = target, order }}
+	return newOption("WithSort", onGet, func(r *request) { r.sortTarget, r.sortOrder = target, order })
 }
 
 // WithIgnoreValue keeps the key's current value. The key must exist, and the given value must be
 // empty.
 func WithIgnoreValue() Option {
-	return Option{"WithIgnoreValue", onPut, func(r *request) { r.ignoreValue = true }}
+	return newOption("WithIgnoreValue", onPut, func(r *request) { r.ignoreValue = true })
 }
 
 // WithIgnoreLease keeps the key's current lease. The key must exist.
 func WithIgnoreLease() Option {
-	return Option{"WithIgnoreLease", onPut, func(r *request) { r.ignoreLease = true }}
+	return newOption("WithIgnoreLease", onPut, func(r *request) { r.ignoreLease = true })
 }
 
 // WithMinModRev omits keys last modified before rev.
 func WithMinModRev(rev int64) Option {
-	return Option{"WithMinModRev", onGet, func(r *request) { r.minMod = rev }}
+	return newOption("WithMinModRev", onGet, func(r *request) { r.minMod = rev })
 }
 
 // WithMaxModRev omits keys last modified after rev.
 func WithMaxModRev(rev int64) Option {
-	return Option{"WithMaxModRev", onGet, func(r *request) { r.maxMod = rev }}
+	return newOption("WithMaxModRev", onGet, func(r *request) { r.maxMod = rev })
 }
 
 // WithMinCreateRev omits keys created before rev.
 func WithMinCreateRev(rev int64) Option {
-	return Option{"WithMinCreateRev", onGet, func(r *request) { r.minCreate = rev }}
+	return newOption("WithMinCreateRev", onGet, func(r *request) { r.minCreate = rev })
 }
 
 // WithMaxCreateRev omits keys created after rev.
 func WithMaxCreateRev(rev int64) Option {
-	return Option{"WithMaxCreateRev", onGet, func(r *request) { r.maxCreate = rev }}
+	return newOption("WithMaxCreateRev", onGet, func(r *request) { r.maxCreate = rev })
 }
 
 // WithProgressNotify makes an idle watch periodically yield a batch without events. Its
 // Header.Revision is the revision that the watch has reached.
 func WithProgressNotify() Option {
-	return Option{"WithProgressNotify", onWatch, func(r *request) { r.progress = true }}
+	return newOption("WithProgressNotify", onWatch, func(r *request) { r.progress = true })
 }
 
 // WithProgressOn requests a progress batch, as for [WithProgressNotify], each time a value is
 // received from the given channel. The batch arrives once the watch has caught up with its member,
 // which may lag behind the cluster.
 func WithProgressOn(ask <-chan struct{}) Option {
-	return Option{"WithProgressOn", onWatch, func(r *request) { r.progressOn = ask }}
+	return newOption("WithProgressOn", onWatch, func(r *request) { r.progressOn = ask })
 }
 
 // WithFilterPut omits put events.
 func WithFilterPut() Option {
-	return Option{"WithFilterPut", onWatch, func(r *request) { r.noPut = true }}
+	return newOption("WithFilterPut", onWatch, func(r *request) { r.noPut = true })
 }
 
 // WithFilterDelete omits delete events.
 func WithFilterDelete() Option {
-	return Option{"WithFilterDelete", onWatch, func(r *request) { r.noDelete = true }}
+	return newOption("WithFilterDelete", onWatch, func(r *request) { r.noDelete = true })
 }
 
 // WithFragment lets the member send a large batch in fragments. The client reassembles them before
 // it yields the batch.
 func WithFragment() Option {
-	return Option{"WithFragment", onWatch, func(r *request) { r.fragment = true }}
+	return newOption("WithFragment", onWatch, func(r *request) { r.fragment = true })
 }
 
 // WithCreatedNotify yields a batch with Created set once the watch is established. Its
 // Header.Revision is the revision after which the watch starts. Reconnects do not repeat it.
 func WithCreatedNotify() Option {
-	return Option{"WithCreatedNotify", onWatch, func(r *request) { r.created = true }}
+	return newOption("WithCreatedNotify", onWatch, func(r *request) { r.created = true })
 }
 
 // WithRequireLeader makes a member without a leader reject the call at once. This is the default
 // for all calls except serializable reads.
 func WithRequireLeader() Option {
-	return Option{"WithRequireLeader", onGet | onWatch, func(r *request) { r.requireLeader = true }}
+	return newOption("WithRequireLeader", onGet|onWatch, func(r *request) { r.requireLeader = true })
 }
 
 // WithPhysical makes Compact wait until the member has freed the space.
 func WithPhysical() Option {
-	return Option{"WithPhysical", onCompact, func(r *request) { r.physical = true }}
+	return newOption("WithPhysical", onCompact, func(r *request) { r.physical = true })
 }
 
 // WithLeaseID sets the ID of the lease to grant. This makes it safe to retry a grant after
 // [ErrUnknownOutcome]: [ErrLeaseExists] then means that the first attempt succeeded.
 func WithLeaseID(id int64) Option {
-	return Option{"WithLeaseID", onGrant, func(r *request) { r.lease = id }}
+	return newOption("WithLeaseID", onGrant, func(r *request) { r.lease = id })
 }
 
 // PrefixEnd returns the end of the range of all keys that begin with prefix, for use with

@@ -5,8 +5,6 @@ import (
 	"fmt"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
-	"github.com/musterhq/muster/internal/protocol/removal"
 )
 
 // A Txn is an atomic transaction. If all comparisons in If hold, the operations in Then run;
@@ -179,7 +177,6 @@ func (c *Client) Txn(ctx context.Context, t Txn) (TxnResult, error) {
 	if err != nil {
 		return TxnResult{}, err
 	}
-	removal.StateCause(ctx, r)
 	resp, err := pb.NewKVClient(c.conn).Txn(ctx, r)
 	if err != nil {
 		return TxnResult{}, err

@@ -102,6 +102,9 @@ func (c *Client) Watch(ctx context.Context, key string, opts ...Option) iter.Seq
 				yield(WatchBatch{}, lost)
 				return
 			}
+			if note := r.internal.OnBreak; note != nil {
+				note(err)
+			}
 			if stream = clientinfo.Resume(ctx, err); stream != nil {
 				attempt = -1
 				continue
@@ -192,7 +195,7 @@ func (w *watcher) run(ctx context.Context, f *failover) (err error) {
 		w.epoch = f.binding.Current()
 	}
 	defer context.AfterFunc(w.epoch.Context(), func() { cancel(nil) })()
-	ctx, stamps := pulse.NewReceiver(ctx, f)
+	ctx, stamps := pulse.NewReceiver(ctx, f, w.req.internal.OnBeat)
 	defer func() { stamps.Close(err) }()
 	s, err := pb.NewWatchClient(f).Watch(ctx)
 	if err != nil {
@@ -250,7 +253,9 @@ func (w *watcher) run(ctx context.Context, f *failover) (err error) {
 		}
 		created = created || resp.GetCreated()
 		if resp.GetCanceled() {
-			clientinfo.NoteCancellation(ctx, resp)
+			if note := w.req.internal.OnCancel; note != nil {
+				note(resp)
+			}
 			err := cancelError(ctx, resp)
 			if classify(err, true, true) == reauthenticate {
 				f.auth.forget()

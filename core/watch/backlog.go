@@ -52,6 +52,3 @@ func (d Backlog) flushedLocked() bool {
 
 // String returns the client's name.
 func (d Backlog) String() string { return d.Client }
-
-// Debt is an alias of [Backlog], kept for programs that embed a member.
-type Debt = Backlog

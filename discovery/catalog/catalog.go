@@ -20,12 +20,8 @@ import (
 type Config struct {
 	// Client reads the store. It is not closed by the catalog.
 	Client *sdk.Client
-	// Source replaces Client as the source of the keys under /muster/v1/, for example in tests. It
-	// must implement cache.Source or [Source].
-	Source interface {
-		List(ctx context.Context, fn func(sdk.KV)) (int64, error)
-		Revision(ctx context.Context) (int64, error)
-	}
+	// Source replaces Client as the source of the keys under /muster/v1/, for example in tests.
+	Source cache.Source
 	Logger *slog.Logger
 	// OnChange is called after each published snapshot, in order and one call at a time. It must
 	// not block, call Close, or modify its argument.
@@ -133,7 +129,7 @@ func Open(ctx context.Context, cfg Config) (*Catalog, error) {
 	case cfg.Follow == FollowUsed, cfg.AcceptPartial && cfg.Source == nil && cfg.File != "" && modifiedAfter(cfg.File+cachefile.TopicsSuffix, cfg.File):
 		c.openFollower(ctx)
 	default:
-		if err := c.openFeed(ctx); err != nil {
+		if err := c.openFeed(ctx, time.Now()); err != nil {
 			return nil, err
 		}
 	}
@@ -146,18 +142,16 @@ func Open(ctx context.Context, cfg Config) (*Catalog, error) {
 	return c, nil
 }
 
-// openFeed starts c under FollowAll.
-func (c *Catalog) openFeed(ctx context.Context) error {
+// openFeed starts c under FollowAll. Its caller has been waiting for data since began.
+func (c *Catalog) openFeed(ctx context.Context, began time.Time) (err error) {
 	cfg := c.cfg
-	source, err := toCacheSource(cfg.Source)
-	if err != nil {
-		return err
-	}
 	c.retained = newRetainedFile(cfg.File, c.logger)
-	c.feed, err = cache.Follow(ctx, cache.Config{
-		Client: cfg.Client, Prefix: registry.Prefix, Source: source, Logger: c.logger, NoStaleStart: cfg.NoStaleStart,
+	settings := cache.Config{
+		Client: cfg.Client, Prefix: registry.Prefix, Source: cfg.Source,
+		Logger: c.logger, NoStaleStart: cfg.NoStaleStart,
 		PingInterval: cfg.PingInterval, MinBackoff: cfg.MinBackoff, MaxBackoff: cfg.MaxBackoff, File: cfg.File, MaxAge: cfg.MaxAge,
-	}, newMirror(c))
+	}
+	c.feed, err = cache.FollowSince(ctx, settings, newMirror(c), began)
 	if err != nil {
 		return err
 	}

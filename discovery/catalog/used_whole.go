@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -54,17 +53,18 @@ func (u *follower) wholeLauncher(ctx context.Context) func() *wholeCopy {
 	opened := time.Now()
 	return func() *wholeCopy {
 		ctx, stop := context.WithCancel(ctx)
+		began := time.Now()
 		if u.c.Snapshot() == nil {
-			ctx = clientinfo.WithBeginning(ctx, opened)
+			began = opened
 		}
 		w := &wholeCopy{opened: make(chan struct{}), stop: stop}
 		u.whole.Store(w) // before it runs, or relay could ignore its first snapshot
-		u.startLocked(func() { u.runWhole(ctx, w) })
+		u.startLocked(func() { u.runWhole(ctx, w, began) })
 		return w
 	}
 }
 
-func (u *follower) runWhole(ctx context.Context, w *wholeCopy) {
+func (u *follower) runWhole(ctx context.Context, w *wholeCopy, began time.Time) {
 	u.wholeFiles.Lock()
 	defer u.wholeFiles.Unlock()
 	cfg := u.c.cfg
@@ -75,7 +75,7 @@ func (u *follower) runWhole(ctx context.Context, w *wholeCopy) {
 		<-u.opened
 		return u.c.Snapshot()
 	}
-	if err := c.openFeed(ctx); err != nil { // only if ctx has ended
+	if err := c.openFeed(ctx, began); err != nil { // only if ctx has ended
 		close(w.opened)
 		return
 	}

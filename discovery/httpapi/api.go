@@ -129,7 +129,7 @@ func (a *API) handler(r route) http.Handler {
 	return httpx.Handler{HandlerFunc: func(w http.ResponseWriter, q *http.Request) {
 		err := r.checkQuery(q)
 		if err == nil {
-			q, err = a.withRequestedDC(q)
+			err = a.selectDC(q)
 		}
 		if err == nil {
 			err = r.serve(a, w, q)

@@ -34,7 +34,7 @@ func (a *API) awaitDelivery(w http.ResponseWriter, q *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if _, err := a.visibilities(q.Context(), names); err != nil {
+	if _, err := a.visibilities(q.Context(), dcOf(q), names); err != nil {
 		return err
 	}
 	v := q.URL.Query()
@@ -59,7 +59,7 @@ func (a *API) awaitDelivery(w http.ResponseWriter, q *http.Request) error {
 	poll := time.NewTicker(deliveryPollInterval)
 	defer poll.Stop()
 	respond := func(out Heard) error { //nolint:contextcheck // it uses the request's context
-		if _, err := a.visibilities(q.Context(), names); err != nil {
+		if _, err := a.visibilities(q.Context(), dcOf(q), names); err != nil {
 			return err // the permission may have been revoked during the wait
 		}
 		httpx.WriteJSON(w, http.StatusOK, out)

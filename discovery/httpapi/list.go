@@ -48,7 +48,7 @@ func (a *API) listServices(w http.ResponseWriter, q *http.Request) error {
 			out.addTags(v)
 		}
 	}
-	if err := a.setAge(w, dcOf(q.Context()), retained(all...)); err != nil {
+	if err := a.setAge(w, dcOf(q), retained(all...)); err != nil {
 		return err
 	}
 	httpx.WriteJSON(w, http.StatusOK, out)
@@ -127,7 +127,7 @@ func (a *API) listNodes(w http.ResponseWriter, q *http.Request) error {
 		}
 		out.Nodes = append(out.Nodes, n)
 	}
-	if err := a.setAge(w, dcOf(q.Context()), fresh); err != nil {
+	if err := a.setAge(w, dcOf(q), fresh); err != nil {
 		return err
 	}
 	httpx.WriteJSON(w, http.StatusOK, out)

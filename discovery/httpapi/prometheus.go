@@ -59,7 +59,7 @@ func (a *API) targets(w http.ResponseWriter, q *http.Request) error {
 			}
 		}
 	}
-	if err := a.setAge(w, dcOf(q.Context()), fresh); err != nil {
+	if err := a.setAge(w, dcOf(q), fresh); err != nil {
 		return err
 	}
 	httpx.WriteJSON(w, http.StatusOK, out)

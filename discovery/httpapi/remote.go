@@ -40,7 +40,7 @@ type Datacenter struct {
 // listDatacenters lists the linked data centres whose replicas the caller may read.
 func (a *API) listDatacenters(w http.ResponseWriter, q *http.Request) error {
 	s := a.cfg.Source.Snapshot()
-	if _, err := a.visibility(q.Context(), catalog.ServiceName{}); err != nil {
+	if _, err := a.visibility(q.Context(), dcOf(q), catalog.ServiceName{}); err != nil {
 		return err
 	}
 	if s == nil || !s.LinksKnown() {
@@ -81,29 +81,29 @@ func (a *API) listDatacenters(w http.ResponseWriter, q *http.Request) error {
 
 var errLinksUnread = httpx.Errorf(http.StatusServiceUnavailable, "the replicas of other data centres have not been read yet: try again; an agent needs read permission for %s", linkstate.Prefix)
 
-type dcKey struct{}
-
-// withRequestedDC stores the remote data centre named by the dc parameter in the request's context.
-func (a *API) withRequestedDC(q *http.Request) (*http.Request, error) {
+// selectDC checks the dc parameter. If it names a remote data centre, dcOf then returns that name.
+func (a *API) selectDC(q *http.Request) error {
 	if q.URL.RawQuery == "" {
-		return q, nil
+		return nil
 	}
 	query := q.URL.Query()
 	if query.Get("dc") == "" {
-		return q, nil
+		return nil
 	}
 	dc, err := registry.ParseDC(query.Get("dc"))
 	switch s := a.cfg.Source.Snapshot(); {
 	case err != nil:
-		return q, err
+		return err
 	case s == nil:
-		return q, errLinksUnread
+		return errLinksUnread
 	case dc == s.DC():
-		return q, nil
+		return nil
 	case query.Get("min_rev") != "":
-		return q, httpx.Errorf(http.StatusBadRequest, "min_rev can't be used for another data centre, because its revisions differ from the local ones: omit min_rev")
+		return httpx.Errorf(http.StatusBadRequest, "min_rev can't be used for another data centre, "+
+			"because its revisions differ from the local ones: omit min_rev")
 	}
-	return q.WithContext(withDC(q.Context(), dc)), nil
+	q.SetPathValue("dc", dc)
+	return nil
 }
 
 // checkDC returns an error if dc is a remote data centre that has no usable replica. dc must be a
@@ -115,20 +115,12 @@ func (a *API) checkDC(dc string) (err error) {
 	return err
 }
 
-func withDC(ctx context.Context, dc string) context.Context {
-	return context.WithValue(ctx, dcKey{}, dc)
-}
-
 // dcOf returns the remote data centre that a request selects, or "" for the local one.
-func dcOf(ctx context.Context) string {
-	dc, _ := ctx.Value(dcKey{}).(string)
-	return dc
-}
+func dcOf(q *http.Request) string { return q.PathValue("dc") }
 
-// permit checks that the caller may read a registry prefix. If the request selects a remote data
-// centre, it checks the corresponding prefix in that data centre's replica.
-func (a *API) permit(ctx context.Context, prefix string) error {
-	dc := dcOf(ctx)
+// permit checks that the caller may read a registry prefix. If dc names a remote data centre, it
+// checks the corresponding prefix in that data centre's replica.
+func (a *API) permit(ctx context.Context, dc, prefix string) error {
 	if dc == "" {
 		return a.cfg.Permit(ctx, prefix)
 	}
@@ -169,9 +161,11 @@ func (a *API) withLinks(ctx context.Context, s, cached *catalog.Snapshot) (*cata
 
 // route chooses the data centre that serves a service. The service fails over only to data centres
 // whose replicas the caller may read.
-func (a *API) route(ctx context.Context, s *catalog.Snapshot, n catalog.ServiceName, f filter, sees visibility) site {
+func (a *API) route(
+	ctx context.Context, dc string, s *catalog.Snapshot, n catalog.ServiceName, f filter, sees visibility,
+) site {
 	own := s.Lookup(n.NS, n.Name)
-	at := site{Site: catalog.Site{DC: dcOf(ctx), Service: f.selectFrom(own)}, visibility: sees, fresh: retained(own)}
+	at := site{Site: catalog.Site{DC: dc, Service: f.selectFrom(own)}, visibility: sees, fresh: retained(own)}
 	if own != nil && !own.RetainedSince.IsZero() {
 		// The ETag needs a suffix, because the revision does not change when retention ends.
 		at.etagSuffix = "-retained"
@@ -188,7 +182,7 @@ func (a *API) route(ctx context.Context, s *catalog.Snapshot, n catalog.ServiceN
 	}
 	visibleIn := map[string]visibility{"": sees}
 	for _, dc := range own.Policy.Failover {
-		if there, err := a.visibility(withDC(ctx, dc), n); err == nil {
+		if there, err := a.visibility(ctx, dc, n); err == nil {
 			visibleIn[dc] = there
 		} else if code := httpstatus.Of(err); code != http.StatusForbidden {
 			at.err = err // the permission could not be checked
@@ -236,7 +230,7 @@ func (f filter) failsOver() bool {
 // remote data centre. Such a client needs a new snapshot, because event IDs do not track changes to
 // remote replicas.
 func (s *follower) mayHaveRemote(ctx context.Context, snap *catalog.Snapshot, n catalog.ServiceName, rev int64) bool {
-	if dcOf(ctx) != "" {
+	if dcOf(s.q) != "" {
 		return true
 	}
 	if snap != nil && snap.DC() == "" || !s.filter.failsOver() {

@@ -92,7 +92,7 @@ func (a *API) stream(w http.ResponseWriter, q *http.Request, names []catalog.Ser
 	if err != nil {
 		return err
 	}
-	ctx := withDC(a.cfg.Stand(q.Context()), dcOf(q.Context()))
+	ctx := a.cfg.Stand(q.Context())
 	s := &follower{api: a, events: httpx.EventStream{W: w}, q: q, names: names, topics: topicsOf(names...), filter: f, minRev: least, known: make([][]*catalog.InstanceView, len(names))}
 	s.withheld, s.stale = make([]bool, len(names)), make([]bool, len(names))
 	if s.tagged, err = boolParam(q, "history_ids"); err != nil {
@@ -101,10 +101,10 @@ func (a *API) stream(w http.ResponseWriter, q *http.Request, names []catalog.Ser
 	if err := s.authorize(ctx); err != nil {
 		return err
 	}
-	if err := a.checkDC(dcOf(ctx)); err != nil {
+	if err := a.checkDC(dcOf(q)); err != nil {
 		return err
 	}
-	if err := a.setAge(w, dcOf(ctx), freshness{}); err != nil {
+	if err := a.setAge(w, dcOf(q), freshness{}); err != nil {
 		return err
 	}
 	defer a.pin(s.topics)()
@@ -143,7 +143,7 @@ func (a *API) stream(w http.ResponseWriter, q *http.Request, names []catalog.Ser
 
 // authorize refreshes the client's visibility.
 func (s *follower) authorize(ctx context.Context) (err error) {
-	s.visible, err = s.api.visibilities(ctx, s.names)
+	s.visible, err = s.api.visibilities(ctx, dcOf(s.q), s.names)
 	return err
 }
 
@@ -303,16 +303,16 @@ func (s *follower) bookmark(out *bytes.Buffer, sites []site, idle bool) {
 // sites chooses the data centre for each service. If the data is too old, it returns an error, and
 // the stream must end. A data centre that is no longer linked is treated as having no instances.
 func (s *follower) sites(ctx context.Context, snap *catalog.Snapshot) ([]site, error) {
-	snap, err := snap.In(dcOf(ctx))
+	snap, err := snap.In(dcOf(s.q))
 	if errors.Is(err, catalog.ErrUnknownDC) {
 		snap = catalog.NewSnapshot(0)
 	} else if err != nil {
 		return nil, err
 	}
-	source := s.api.sourceFreshness(dcOf(ctx))
+	source := s.api.sourceFreshness(dcOf(s.q))
 	sites := make([]site, len(s.names))
 	for i, n := range s.names {
-		at := s.api.route(ctx, snap, n, s.filter, s.visible[i])
+		at := s.api.route(ctx, dcOf(s.q), snap, n, s.filter, s.visible[i])
 		at.fresh = at.fresh.with(source)
 		if at.err != nil {
 			// Mark the result as stale instead of failing. The client must still learn of local

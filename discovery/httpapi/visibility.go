@@ -24,8 +24,8 @@ var fullVisibility = visibility{true, true, true}
 // The visibility method returns which optional fields of a service the caller may currently see. It
 // returns an error if the caller may not read the service at all. Call it after taking the
 // snapshot, so that a caller never sees changes made after its permission was revoked.
-func (a *API) visibility(ctx context.Context, n catalog.ServiceName) (visibility, error) {
-	err := a.permit(ctx, registry.Prefix)
+func (a *API) visibility(ctx context.Context, dc string, n catalog.ServiceName) (visibility, error) {
+	err := a.permit(ctx, dc, registry.Prefix)
 	if err == nil {
 		return fullVisibility, nil
 	}
@@ -34,10 +34,10 @@ func (a *API) visibility(ctx context.Context, n catalog.ServiceName) (visibility
 		return visibility{}, err
 	}
 	of := registry.Ref{NS: n.NS, Svc: n.Name}
-	if err := a.permit(ctx, of.InstanceKey()); err != nil {
+	if err := a.permit(ctx, dc, of.InstanceKey()); err != nil {
 		return visibility{}, err
 	}
-	may := func(prefix string) bool { return a.permit(ctx, prefix) == nil }
+	may := func(prefix string) bool { return a.permit(ctx, dc, prefix) == nil }
 	return visibility{
 		health:    may(of.HealthKey()),
 		overrides: may(of.OverrideKey()) && may(registry.NodeOverrideKey("")),
@@ -47,11 +47,11 @@ func (a *API) visibility(ctx context.Context, n catalog.ServiceName) (visibility
 
 // visibilities returns the visibility of each service, or an error if the caller may not read one
 // of them.
-func (a *API) visibilities(ctx context.Context, names []catalog.ServiceName) ([]visibility, error) {
+func (a *API) visibilities(ctx context.Context, dc string, names []catalog.ServiceName) ([]visibility, error) {
 	out := make([]visibility, len(names))
 	for i, n := range names {
 		var err error
-		if out[i], err = a.visibility(ctx, n); err != nil {
+		if out[i], err = a.visibility(ctx, dc, n); err != nil {
 			return nil, err
 		}
 	}

@@ -50,8 +50,9 @@ type Config struct {
 	// certificates expires, or the zero time. `muster ctl dc list` shows it.
 	Expiry func() time.Time
 	Logger *slog.Logger
-	// Internal is for Muster's own programs. Leave it zero.
-	Internal linkstate.Identities
+	// LocalName and SourceName are the names under which the link is enrolled in its two clusters, for
+	// the remedies in its errors. A name is empty if the link has other credentials there.
+	LocalName, SourceName string
 }
 
 // ErrForgotten is returned by Run after `muster ctl dc forget`.

@@ -91,11 +91,11 @@ func Run(ctx context.Context, cfg Config) error {
 			return nil
 		case errors.Is(err, ErrForgotten), !started && errors.As(err, new(permanentError)):
 			return err
-		case !started && isDenied(err) && c.cfg.Internal.Local != "":
+		case !started && isDenied(err) && c.cfg.LocalName != "":
 			return fmt.Errorf("the local cluster refuses the link: %w", c.withLocalTokenRemedy(err))
 		case !started && isDenied(err):
 			return fmt.Errorf("the local cluster refuses the link: %w; 'muster ctl dc admit %s --writer' creates a user for the link", err, cfg.DC)
-		case isDenied(err) && c.cfg.Internal.Local != "":
+		case isDenied(err) && c.cfg.LocalName != "":
 			err = c.withLocalTokenRemedy(err)
 		}
 		c.log.Warn("a request to the local cluster failed; retrying", "error", err)

@@ -91,7 +91,7 @@ func (c *replicator) skipReason(key string, ch change, cause error) string {
 	switch {
 	case errors.Is(cause, sdk.ErrPermissionDenied):
 		reason = "the link's user may not write it: run " + c.admitCommand()
-		if c.cfg.Internal.Local != "" {
+		if c.cfg.LocalName != "" {
 			reason = c.withLocalTokenRemedy(errors.New("the link's identity may not write it")).Error()
 		}
 	case errors.Is(cause, sdk.ErrNoSpace):

@@ -42,7 +42,7 @@ func (c *replicator) dial(ctx context.Context, endpoints []string, b *binding.Bi
 	cfg.Endpoints, cfg.Internal.Binding = endpoints, b
 	cfg.MaxMsgSize = cmp.Or(cfg.MaxMsgSize, maxMessage)
 	client, err := sdk.Open(ctx, cfg)
-	return &source{c.layout, client, c.cfg.DC, c.local.Name, c.cfg.Internal.Source, func() {}}, err
+	return &source{c.layout, client, c.cfg.DC, c.local.Name, c.cfg.SourceName, func() {}}, err
 }
 
 func (s *source) close() {

@@ -114,7 +114,7 @@ func (c *replicator) explainLocal(doing string, err error) error {
 	switch {
 	case errors.Is(err, sdk.ErrNoSpace):
 		return fmt.Errorf("this cluster is full: %s: %w", noSpaceRemedy, err)
-	case isDenied(err) && c.cfg.Internal.Local != "":
+	case isDenied(err) && c.cfg.LocalName != "":
 		return fmt.Errorf("%s the replica: %w", doing, c.withLocalTokenRemedy(err))
 	case isDenied(err):
 		return fmt.Errorf("%s the replica: %w; run %s", doing, err, c.admitCommand())
@@ -123,7 +123,7 @@ func (c *replicator) explainLocal(doing string, err error) error {
 }
 
 func (c *replicator) withLocalTokenRemedy(err error) error {
-	return c.withTokenRemedy(err, c.cfg.Internal.Local, "--dc "+c.cfg.DC+" --writer", c.to)
+	return c.withTokenRemedy(err, c.cfg.LocalName, "--dc "+c.cfg.DC+" --writer", c.to)
 }
 
 // admitCommand returns the quoted command that grants the link permission to write its replica.

@@ -8,7 +8,10 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/internal/base/ctxutil"
+	"github.com/musterhq/muster/internal/base/option"
 	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
+	"github.com/musterhq/muster/internal/protocol/removal"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -372,26 +375,32 @@ func (r *Registry) SetHealth(ctx context.Context, lease int64, health map[Ref]He
 // operators. Deregister keeps trying for at least a second even if ctx is done, because the lease
 // may stay alive after the call and keep the instances registered.
 func (r *Registry) Deregister(ctx context.Context, lease int64, refs ...Ref) error {
+	return r.DeregisterBecause(ctx, removal.Deregistered, lease, refs...)
+}
+
+// DeregisterBecause is like Deregister, and tells readers the cause of the removal.
+func (r *Registry) DeregisterBecause(ctx context.Context, cause removal.Cause, lease int64, refs ...Ref) error {
 	ctx, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 	defer cancel()
 	for batch := range slices.Chunk(refs, max(1, r.cfg.MaxOps/r.opsPerInstance())) {
-		if err := r.remove(ctx, lease, batch); err != nil {
+		if err := r.remove(ctx, cause, lease, batch); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// A removal is one pending deregistration.
-type removal struct {
+// A deletion is one pending deregistration.
+type deletion struct {
 	ref        Ref
 	healthOnly bool
 }
 
-func (r *Registry) remove(ctx context.Context, lease int64, refs []Ref) error {
-	items := make([]removal, 0, len(refs))
+func (r *Registry) remove(ctx context.Context, cause removal.Cause, lease int64, refs []Ref) error {
+	because := option.Internal[sdk.Option](clientinfo.RequestOptions{Cause: cause})
+	items := make([]deletion, 0, len(refs))
 	for _, ref := range refs {
-		items = append(items, removal{ref: ref})
+		items = append(items, deletion{ref: ref})
 	}
 	held := r.cfg.Held && lease != 0
 	for range maxAttempts {
@@ -403,13 +412,13 @@ func (r *Registry) remove(ctx context.Context, lease int64, refs []Ref) error {
 			in, health := it.ref.InstanceKey(), it.ref.HealthKey()
 			switch {
 			case lease == 0:
-				t.Then = append(t.Then, sdk.OpDelete(in), sdk.OpDelete(health))
+				t.Then = append(t.Then, sdk.OpDelete(in, because), sdk.OpDelete(health))
 			case it.healthOnly:
 				t.If = append(t.If, sdk.CmpVersion(in, "=", 0), sdk.CmpLease(health, "=", lease))
 				t.Then = append(t.Then, sdk.OpDelete(health))
 			default:
 				t.If = append(t.If, sdk.CmpLease(in, "=", lease))
-				t.Then = append(t.Then, sdk.OpDelete(in), sdk.OpDelete(health))
+				t.Then = append(t.Then, sdk.OpDelete(in, because), sdk.OpDelete(health))
 			}
 			// Read the values too, because keys-only reads omit the lease.
 			t.Else = append(t.Else, sdk.OpGet(in), sdk.OpGet(health))

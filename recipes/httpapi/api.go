@@ -38,12 +38,15 @@ type Config struct {
 	// Lasting, if set, is applied to each request's context. It returns a context whose credentials
 	// stay usable for as long as the request lasts.
 	Lasting func(context.Context) context.Context
+	// WaitingTime, if set, returns the longest time in seconds for which an item of a queue has been
+	// ready, for the queue's statistics. It acts for the caller in ctx. Only members know that time,
+	// because items do not store it.
+	WaitingTime func(ctx context.Context, queue string) (float64, error)
 }
 
 // API serves the recipes. See the package comment.
 type API struct {
-	cfg         Config
-	waitingTime holding.WaitingTime // may be nil
+	cfg Config
 	// topics caches Topic values. Requests that publish to the same topic then share one value and
 	// do not compete in the store. It combines only those of one caller; see clientinfo.WithCaller.
 	topics    *lru.Cache[topicKey, *topic.Topic]
@@ -66,7 +69,6 @@ func New(ctx context.Context, cfg Config) *API {
 	a := &API{cfg: cfg, server: ctx, joins: fairshare.NewGate(joinsAtOnce), waiters: fairshare.NewUserGate(waitersAtOnce)}
 	a.topics, _ = lru.New[topicKey, *topic.Topic](256) // fails only for a size below 1
 	a.dueSearches, _ = lru.New[string, *holding.DueSearch](256)
-	a.waitingTime = holding.WaitingTimeFrom(ctx)
 	a.producers = newProducers(cfg.Client)
 	a.life, a.stop = context.WithCancel(ctx)
 	return a

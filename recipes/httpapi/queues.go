@@ -61,13 +61,13 @@ func (c *call) waitingSeconds(ctx context.Context, s queue.Stats) *float64 {
 	if s.Ready == 0 {
 		return new(0.0)
 	}
-	if c.waitingTime == nil {
+	if c.cfg.WaitingTime == nil {
 		return nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, holding.WaitingTimeout)
 	defer cancel()
-	seconds, err := c.waitingTime(ctx, c.name)
+	seconds, err := c.cfg.WaitingTime(ctx, c.name)
 	if err != nil {
 		return nil
 	}

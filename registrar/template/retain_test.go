@@ -21,8 +21,8 @@ func TestInstancesThatFailSecondsApartAreAllKept(t *testing.T) {
 	}
 	remove := func(id string, c removal.Cause) step {
 		return func(r *rig) {
-			must.Get(0, registry.New(registry.Config{Store: r.client}).Deregister(
-				removal.WithCause(r.Context(), c), 0, refOf(id),
+			must.Get(0, registry.New(registry.Config{Store: r.client}).DeregisterBecause(
+				r.Context(), c, 0, refOf(id),
 			))
 		}
 	}

@@ -119,6 +119,7 @@ type Feed struct {
 	cfg    Config
 	mirror Mirror
 	file   *diskCache // nil without a file
+	began  time.Time  // see FollowSince
 
 	// binding tracks which cluster the client is talking to. With Config.Source it never changes.
 	binding  *binding.Binding
@@ -147,6 +148,12 @@ type Feed struct {
 // Follow starts a feed that keeps m up to date. It does not block. It returns [ErrNoSource] if cfg
 // has no Client or Source. The feed runs until Close, regardless of ctx.
 func Follow(ctx context.Context, cfg Config, m Mirror) (*Feed, error) {
+	return FollowSince(ctx, cfg, m, time.Now())
+}
+
+// FollowSince is like [Follow] for a caller that has been waiting for data since began. That time
+// counts towards the delay before a stale start.
+func FollowSince(ctx context.Context, cfg Config, m Mirror, began time.Time) (*Feed, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -154,10 +161,15 @@ func Follow(ctx context.Context, cfg Config, m Mirror) (*Feed, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &Feed{cfg: cfg, mirror: m, resync: make(chan struct{}, 1), progress: make(chan struct{}, 1)}
+	f := &Feed{cfg: cfg, mirror: m, began: began, resync: make(chan struct{}, 1), progress: make(chan struct{}, 1)}
 	f.binding = binding.New(binding.Config{})
 	if s, ok := cfg.Source.(clientSource); ok {
 		f.binding = binding.Of(s.client.Conn())
+		// Beats replace pings, unless they would be less frequent.
+		if cfg.Client != nil && cfg.PingInterval >= pulse.Interval {
+			s.onBeat = f.recordBeat
+			f.cfg.Source = s
+		}
 	}
 	f.observer, _ = m.(HistoryObserver)
 	if own, ok := m.(mirror); ok {
@@ -242,7 +254,7 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 	f.bridgeOutage(ctx)
 	f.beginStaleStart(ctx, m)
 	defer f.endStaleStart()
-	ctx = clientinfo.Background(f.askForBeats(ctx), 0)
+	ctx = clientinfo.Background(ctx, 0)
 	for ctx.Err() == nil {
 		var permissions <-chan struct{}
 		if f.cfg.Client != nil {

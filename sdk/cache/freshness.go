@@ -163,15 +163,6 @@ func (f *Feed) rev() int64 {
 	return f.mu.rev
 }
 
-// askForBeats returns the context for the feed's watches. Beats replace pings, unless they would be
-// less frequent.
-func (f *Feed) askForBeats(ctx context.Context) context.Context {
-	if f.cfg.Client == nil || f.cfg.PingInterval < pulse.Interval {
-		return ctx
-	}
-	return pulse.WithBeats(ctx, f.recordBeat)
-}
-
 // recordBeat treats a beat as the result of a ping. The watch is about to report rev as progress.
 func (f *Feed) recordBeat(rev int64) {
 	f.mu.Lock()

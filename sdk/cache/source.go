@@ -4,6 +4,8 @@ import (
 	"context"
 	"iter"
 
+	"github.com/musterhq/muster/internal/base/option"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -26,7 +28,8 @@ type clientSource struct {
 	prefix string
 	single bool // whether the prefix field names one exact key instead of a range
 
-	serializable bool // whether List reads without a quorum
+	serializable bool            // whether List reads without a quorum
+	onBeat       func(rev int64) // see clientinfo.RequestOptions; may be nil
 }
 
 // get reads one page of a listing.
@@ -45,8 +48,10 @@ func (s clientSource) options(opts ...sdk.Option) []sdk.Option {
 }
 
 func (s clientSource) Watch(ctx context.Context, rev int64, ask <-chan struct{}) iter.Seq2[sdk.WatchBatch, error] {
+	beats := option.Internal[sdk.Option](clientinfo.RequestOptions{OnBeat: s.onBeat})
 	return s.client.Watch(ctx, s.prefix,
-		s.options(sdk.WithRev(rev), sdk.WithProgressNotify(), sdk.WithProgressOn(ask), sdk.WithRequireLeader())...)
+		s.options(sdk.WithRev(rev), sdk.WithProgressNotify(),
+			sdk.WithProgressOn(ask), sdk.WithRequireLeader(), beats)...)
 }
 
 func (s clientSource) Revision(ctx context.Context) (int64, error) {

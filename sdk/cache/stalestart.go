@@ -12,7 +12,6 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/relayed"
 	"github.com/musterhq/muster/sdk"
 )
@@ -43,7 +42,7 @@ func (f *Feed) beginStaleStart(ctx context.Context, m Mirror) {
 	}
 	loading.Go(func() {
 		backoff := retry.Jittered(time.Second, DefaultMaxBackoff)
-		for delay := staleStartDelay - clientinfo.Waited(ctx); retry.Sleep(ctx, delay); delay = backoff.Next() {
+		for delay := staleStartDelay - time.Since(f.began); retry.Sleep(ctx, delay); delay = backoff.Next() {
 			err := f.loadStale(ctx, source, m)
 			if err == nil {
 				return

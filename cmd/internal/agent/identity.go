@@ -123,7 +123,7 @@ func (a *agent) keepIdentity(ctx context.Context) {
 		return
 	}
 	rights := make(chan struct{}, 1)
-	a.registrarOptions.Internal.Rights = rights
+	a.registrarOptions.Rights = rights
 	a.identity.OnRights = func() {
 		chanutil.Signal(rights)
 		a.callers.RecheckDefault()

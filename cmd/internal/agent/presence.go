@@ -47,7 +47,7 @@ func (*presencePart) declare(*schema) {}
 
 func (p *presencePart) prepare(_ context.Context, a *agent) error {
 	p.changed = make(chan struct{}, 1)
-	a.registrarOptions.Internal.OnHeld = func(id int64) {
+	a.registrarOptions.OnHeld = func(id int64) {
 		if p.lease.Swap(id) != id {
 			chanutil.Signal(p.changed)
 		}

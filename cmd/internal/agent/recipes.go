@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/musterhq/muster/cmd/internal/agent/authcache"
-	"github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/recipes/httpapi"
 )
 
@@ -19,14 +18,16 @@ func (*recipesPart) start(ctx context.Context, a *agent) error {
 		return nil
 	}
 	members := a.newInspectProxy()
-	timed := hold.WithWaitingTime(ctx, func(ctx context.Context, queue string) (float64, error) {
+	waitingTime := func(ctx context.Context, queue string) (float64, error) {
 		token, err := a.callers.Token(ctx)
 		if err != nil {
 			return 0, err
 		}
 		return members.WaitingTime(ctx, token, queue)
+	}
+	api := httpapi.New(ctx, httpapi.Config{
+		Client: a.callers.Client, Lasting: authcache.Combinable, WaitingTime: waitingTime,
 	})
-	api := httpapi.New(timed, httpapi.Config{Client: a.callers.Client, Lasting: authcache.Combinable})
 	// Register the shutdown step only after all parts have started, so that it follows the HTTP
 	// server's step. Shutdown steps run in reverse order, so the API stops before the connections
 	// close.

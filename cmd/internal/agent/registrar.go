@@ -116,11 +116,11 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 	// Postpone removals until all parts have started, because a service may have moved to another
 	// source, such as from the file to --services-dir.
 	options.OnBatch = func(done func()) { a.serving = append(a.serving, done) }
-	options.Internal.OnLease = a.observeLease
+	options.OnLease = a.observeLease
 	if id := a.identity; id != nil {
-		options.Internal.Key = func() string { return string(id.Certificate().RawSubjectPublicKeyInfo) }
+		options.Key = func() string { return string(id.Certificate().RawSubjectPublicKeyInfo) }
 		if a.observeLease == nil && id.Rights().Ephemeral > 0 {
-			options.Internal.OnLease = func(hostrecord.Lease) {} // a lease keeps the name, even without services
+			options.OnLease = func(hostrecord.Lease) {} // a lease keeps the name, even without services
 		}
 	}
 	if a.registrar, err = registrar.Open(ctx, p.cfg, options); err != nil {

@@ -170,7 +170,7 @@ func (r route) declare(path string) httpx.Route {
 
 func (r route) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	ctx := context.WithValue(request.Context(), tokenKey{}, httpx.CredentialsOf(request).Token)
-	answer, err := r.respond(withClientClock(ctx, request.Header), request.URL.RawQuery)
+	answer, err := r.respond(ctx, request)
 	if err == nil {
 		send(w, http.StatusOK, answer)
 		return
@@ -178,8 +178,9 @@ func (r route) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	r.Refuse(w, request, httpstatus.Of(err), err)
 }
 
-func (r route) respond(ctx context.Context, rawQuery string) (any, error) {
-	q := parseQuery(rawQuery, strings.Fields(r.parameters))
+func (r route) respond(ctx context.Context, request *http.Request) (any, error) {
+	q := parseQuery(request.URL.RawQuery, strings.Fields(r.parameters))
+	q.clientSkew = clientSkew(request.Header)
 	if q.err != nil {
 		return nil, q.err
 	}

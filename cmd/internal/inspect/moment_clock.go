@@ -9,16 +9,14 @@ import (
 	"github.com/musterhq/muster/internal/base/moment"
 )
 
-// clientSkewKey is the context key of how far the client's clock is ahead of this member's.
-type clientSkewKey struct{}
-
-// withClientClock adds the client's clock to ctx, if the request has a Date.
-func withClientClock(ctx context.Context, request http.Header) context.Context {
+// clientSkew returns how far the client's clock is ahead of this member's, or nil if the request has
+// no Date.
+func clientSkew(request http.Header) *time.Duration {
 	date, err := http.ParseTime(request.Get("Date"))
 	if err != nil {
-		return ctx
+		return nil
 	}
-	return context.WithValue(ctx, clientSkewKey{}, time.Until(date))
+	return new(time.Until(date))
 }
 
 // checkClock returns the present on the client's clock, or else on this member's, if that contradicts
@@ -26,8 +24,10 @@ func withClientClock(ctx context.Context, request http.Header) context.Context {
 // journals alone cannot show that the leader's clock is wrong at present.
 func (a *API) checkClock(ctx context.Context, r *reader, leader time.Time) time.Time {
 	agrees := func(t time.Time) bool { return t.Sub(leader).Abs() <= moment.Drift }
-	skew, fromClient := ctx.Value(clientSkewKey{}).(time.Duration)
-	other := time.Now().UTC().Add(skew)
+	other, fromClient := time.Now().UTC(), r.clientSkew != nil
+	if fromClient {
+		other = other.Add(*r.clientSkew)
+	}
 	if agrees(other) {
 		return leader
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/registry"
@@ -19,7 +20,8 @@ const MaxLimit = 1000
 // A query parses a request's parameters and records the first error.
 type query struct {
 	url.Values
-	err error
+	clientSkew *time.Duration // see the function clientSkew
+	err        error
 }
 
 func parseQuery(raw string, known []string) *query {

@@ -52,7 +52,8 @@ type reader struct {
 	user   string
 	root   bool
 	// ctxErr returns an error once the request has ended.
-	ctxErr func() error
+	ctxErr     func() error
+	clientSkew *time.Duration // that of the query
 
 	requeuedRead int // the number of requeued items that readySince has examined
 }
@@ -84,6 +85,7 @@ func (a *API) read(ctx context.Context, q *query) (r *reader, err error) {
 	}
 	v := a.node.View()
 	r = &reader{ctxErr: ctx.Err, view: v, user: access.From(ctx).User, Head: Head{NewestRev: v.KV.Rev(), OldestRev: max(v.KV.CompactRev(), 1), Stale: stale}}
+	r.clientSkew = q.clientSkew
 	if r.permit, err = a.member.Permit(ctx, v); err != nil {
 		return nil, newError(http.StatusUnauthorized, "login")
 	}

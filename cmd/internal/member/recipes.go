@@ -14,7 +14,6 @@ import (
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/base/option"
 	"github.com/musterhq/muster/internal/client/dispatch"
-	"github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
@@ -82,10 +81,10 @@ func mountRecipes(cfg *server.Config) {
 			return local.Lasting(access.With(ctx, access.Caller{User: user}))
 		}
 		sweeper.Go(func() { rpc.Sweep(sweeping, client, userOf, actAs) })
-		timed := hold.WithWaitingTime(ctx, func(ctx context.Context, queue string) (float64, error) {
+		waitingTime := func(ctx context.Context, queue string) (float64, error) {
 			return inspect.WaitingTime(ctx, local.Insight(), queue)
-		})
-		api.Store(httpapi.New(timed, httpapi.Config{Client: client, Lasting: local.Lasting}))
+		}
+		api.Store(httpapi.New(ctx, httpapi.Config{Client: client, Lasting: local.Lasting, WaitingTime: waitingTime}))
 		if err := serveRecipes(ctx, local, api.Load()); err != nil {
 			return errors.Join(err, client.Close())
 		}

@@ -1,5 +1,5 @@
-// Package option lets Muster's own code pass a setting to a released package without an exported
-// name there. The released package declares its option type with a second, internal type:
+// Package option lets Muster's own code pass a setting to a public package without an exported
+// name there. The public package declares its option type with a second, internal type:
 //
 //	type Option option.Of[Mutex, hold.Hooks]
 //
@@ -27,6 +27,12 @@ func New[O Type[T, I], T, I any](apply func(*T)) O { return O{apply: apply} }
 
 // Internal returns an option that carries an internal setting.
 func Internal[O Type[T, I], T, I any](setting I) O { return O{internal: &setting} }
+
+// IsZero reports whether opt was not made by [New] or [Internal].
+func IsZero[O Type[T, I], T, I any](opt O) bool {
+	o := Of[T, I](opt)
+	return o.apply == nil && o.internal == nil
+}
 
 // Apply applies opts to target in order. It returns the last internal setting among them, or the
 // zero value.

@@ -15,6 +15,10 @@ import (
 // closeTime limits the wait for the revocation of a lease.
 const closeTime = 5 * time.Second
 
+// WaitingTimeout is how long a queue's statistics wait for a member to say how long its items have
+// been ready.
+const WaitingTimeout = 2 * time.Second
+
 // Hooks let a command report what happens while it waits. Each function may be nil. Hooks are the
 // internal option of lock.Do and election.Run.
 type Hooks struct {

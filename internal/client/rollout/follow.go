@@ -17,7 +17,6 @@ import (
 	"github.com/musterhq/muster/internal/base/ctxutil"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
-	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -94,7 +93,7 @@ func Follow(ctx context.Context, cfg ReaderConfig) error {
 // start applies the key alone, because an agent's cache serves no transactions.
 func (f *follower) start(ctx context.Context) error {
 	backoff := retry.Jittered(firstBackoff, time.Second)
-	for timeout := max(staleStartDelay-clientinfo.Waited(ctx), time.Second); ; timeout = requestTimeout {
+	for timeout := staleStartDelay; ; timeout = requestTimeout {
 		stored, err := f.readKey(ctx, timeout)
 		if err == nil {
 			f.Select(configrecord.View{Stored: stored})

@@ -29,21 +29,6 @@ type Revisions struct {
 	Record, Address int64
 }
 
-// Hooks connects a registrar to the agent that it runs in.
-type Hooks struct {
-	// OnLease, if set, is called after each round of the registrar's work, and must not block. The
-	// registrar then holds a lease even while it has no services.
-	OnLease func(Lease)
-	// OnHeld, if set, is called after each round with the lease's ID, or 0 if there is none. It must
-	// not block, and is not called while a renewal is overdue.
-	OnHeld func(id int64)
-	// Key, if set, returns the host's key. When that changes, the registrar moves its instances to a
-	// new lease, because the cluster removes what a host's former key registered.
-	Key func() string
-	// Rights signals a change of the host's rights, which the registrar then acts on at once.
-	Rights <-chan struct{}
-}
-
 // MissedRenewal reports whether a registrar's lease has used up half of its TTL, given the remaining
 // time in whole seconds. A running registrar renews its lease after a third.
 func MissedRenewal(remaining, ttl time.Duration) bool { return remaining+time.Second <= ttl/2 }

@@ -1,10 +1,12 @@
 package clientinfo
 
 import (
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/identity/signin"
+	"github.com/musterhq/muster/internal/protocol/removal"
 )
 
 // Options holds the settings of an SDK client that only Muster's own programs need.
@@ -17,4 +19,18 @@ type Options struct {
 	InProcess bool
 	// Dial is added to the options of each connection.
 	Dial []grpc.DialOption
+}
+
+// RequestOptions is the internal setting of an sdk.Option; see package option. Each function may be
+// nil, and must not block.
+type RequestOptions struct {
+	// OnBeat makes a watch ask for beats. The watch calls it with the revision of each one, before it
+	// yields that revision as progress.
+	OnBeat func(rev int64)
+	// OnCancel is called with each response that cancels a watch, even if the watch is retried.
+	OnCancel func(*pb.WatchResponse)
+	// OnBreak is called with the error of each stream of a watch that fails.
+	OnBreak func(error)
+	// Cause says why a delete removes an instance.
+	Cause removal.Cause
 }

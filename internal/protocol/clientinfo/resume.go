@@ -2,8 +2,6 @@ package clientinfo
 
 import (
 	"context"
-
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
 type resumeKey struct{}
@@ -21,18 +19,4 @@ func Resume(ctx context.Context, err error) context.Context {
 		return resume(ctx, err)
 	}
 	return nil
-}
-
-type cancellationKey struct{}
-
-// WithCancellation returns a context whose watch passes each response that cancels it to note.
-func WithCancellation(ctx context.Context, note func(*pb.WatchResponse)) context.Context {
-	return context.WithValue(ctx, cancellationKey{}, note)
-}
-
-// NoteCancellation calls the function of WithCancellation, if ctx has one.
-func NoteCancellation(ctx context.Context, resp *pb.WatchResponse) {
-	if note, ok := ctx.Value(cancellationKey{}).(func(*pb.WatchResponse)); ok {
-		note(resp)
-	}
 }

@@ -112,9 +112,8 @@ func TestARestartedAgentRewritesOneUnchangedInstance(t *testing.T) {
 		}
 		run := func() (written string) {
 			before := m.View().KV.Rev()
-			hooks := hostrecord.Hooks{OnLease: func(hostrecord.Lease) {}}
 			r := must.Have(registrar.Open(t.Context(), cfg, registrar.Options{
-				Store: registrar.NewStore(c), Internal: hooks,
+				Store: registrar.NewStore(c), OnLease: func(hostrecord.Lease) {},
 			}))(t)
 			defer r.Abandon()
 			time.Sleep(15 * time.Second)

@@ -18,13 +18,7 @@ import (
 
 type beatKey struct{}
 
-// WithBeats returns a context for watches of the SDK. Such a watch asks for beats, and calls onBeat
-// with the revision of each one before it yields that revision as progress. onBeat must not block.
-func WithBeats(ctx context.Context, onBeat func(rev int64)) context.Context {
-	return context.WithValue(ctx, beatKey{}, onBeat)
-}
-
-// WantsBeats reports whether ctx comes from [WithBeats].
+// WantsBeats tells the connection whether the stream that it opens with ctx has a [Receiver].
 func WantsBeats(ctx context.Context) bool { return ctx.Value(beatKey{}) != nil }
 
 // A Receiver passes the stamps of one Watch stream to the client's Tracker. A nil Receiver does
@@ -41,14 +35,14 @@ type Receiver struct {
 }
 
 // NewReceiver returns the context with which to open a Watch stream on conn, and a receiver for
-// that stream. The receiver is nil unless ctx comes from [WithBeats].
-func NewReceiver(ctx context.Context, conn any) (context.Context, *Receiver) {
-	onBeat, ok := ctx.Value(beatKey{}).(func(int64))
-	if !ok {
+// that stream. The receiver is nil if onBeat is; see clientinfo.RequestOptions.
+func NewReceiver(ctx context.Context, conn any, onBeat func(rev int64)) (context.Context, *Receiver) {
+	if onBeat == nil {
 		return ctx, nil
 	}
 	Of(conn).receivers.Add(1)
-	return metadata.AppendToOutgoingContext(ctx, Key, Version), &Receiver{tracker: Of(conn), binding: binding.Of(conn), onBeat: onBeat}
+	ctx = metadata.AppendToOutgoingContext(context.WithValue(ctx, beatKey{}, true), Key, Version)
+	return ctx, &Receiver{tracker: Of(conn), binding: binding.Of(conn), onBeat: onBeat}
 }
 
 // Receive must be called with each response before it is used. It reports whether the response must
@@ -115,7 +109,7 @@ func Keep(ctx context.Context, conn grpc.ClientConnInterface) {
 func listen(ctx context.Context, conn grpc.ClientConnInterface) bool {
 	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))
 	defer cancel()
-	ctx, r := NewReceiver(WithBeats(ctx, func(int64) {}), conn)
+	ctx, r := NewReceiver(ctx, conn, func(int64) {})
 	defer r.Close(nil) // Keep waits long before its next attempt, so polls must find the end of an outage
 	r.created = true
 	silence := time.AfterFunc(Overdue, cancel)

@@ -2,7 +2,6 @@ package removal
 
 import (
 	"bytes"
-	"context"
 	"slices"
 	"strings"
 
@@ -19,23 +18,10 @@ var (
 	instancesEnd   = []byte(strings.TrimSuffix(keyspace.Instances, "/") + "0")
 )
 
-type causeKey struct{}
-
-// WithCause returns a context whose transactions state c as the cause of the instances' removal.
-func WithCause(ctx context.Context, c Cause) context.Context {
-	return context.WithValue(ctx, causeKey{}, c)
-}
-
-// StateCause adds the cause that ctx holds, if any, to a client's transaction.
-func StateCause(ctx context.Context, r *pb.TxnRequest) {
-	c, _ := ctx.Value(causeKey{}).(Cause)
-	if c == Deregistered {
-		return
-	}
-	for _, op := range r.GetSuccess() {
-		if d := op.GetRequestDeleteRange(); bytes.HasPrefix(d.GetKey(), instancePrefix) {
-			c.mark(d)
-		}
+// State adds c to a client's delete of an instance.
+func (c Cause) State(r *pb.DeleteRangeRequest) {
+	if c != Deregistered {
+		c.mark(r)
 	}
 }
 

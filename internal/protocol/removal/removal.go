@@ -2,7 +2,7 @@
 //
 // The cause of a removal is stored as the origin of the deletion (see core/machine.Origin), so the
 // leader and every watcher read it from the same event. It needs no put, and so works in a full
-// store. A registrar states the cause of its own removals with [WithCause]. A member marks the
+// store. A registrar states the cause of its own removals with [Cause.State]. A member marks the
 // deletes that bypass the registry's API with [MarkDelete] and [MarkTxn]. A deletion without a mark
 // is a deregistration.
 package removal

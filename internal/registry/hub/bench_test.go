@@ -42,7 +42,7 @@ func (s *memorySource) List(_ context.Context, fn func(sdk.KV)) (int64, error) {
 
 func (s *memorySource) Revision(context.Context) (int64, error) { return s.rev.Load(), nil }
 
-func (s *memorySource) Watch(ctx context.Context, _ int64) iter.Seq2[sdk.WatchBatch, error] {
+func (s *memorySource) Watch(ctx context.Context, _ int64, _ <-chan struct{}) iter.Seq2[sdk.WatchBatch, error] {
 	return func(yield func(sdk.WatchBatch, error) bool) {
 		for {
 			select {

@@ -14,6 +14,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/base/option"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/protocol/pulse"
@@ -350,7 +352,8 @@ func TestBeatsTravelWithHeartbeatsAndOutlastThem(t *testing.T) {
 			beats.Add(1)
 		}
 		go func() {
-			for range r.client.Watch(pulse.WithBeats(r.Context(), onBeat), "k") { //nolint:revive // only the beats matter
+			beats := option.Internal[sdk.Option](clientinfo.RequestOptions{OnBeat: onBeat})
+			for range r.client.Watch(r.Context(), "k", beats) { //nolint:revive // only the beats matter
 			}
 		}()
 		time.Sleep(7100 * time.Millisecond)

@@ -115,7 +115,7 @@ func (s laggingSource) Revision(ctx context.Context) (int64, error) {
 	return r.Header.Revision, nil
 }
 
-func (s laggingSource) Watch(ctx context.Context, rev int64) iter.Seq2[sdk.WatchBatch, error] {
+func (s laggingSource) Watch(ctx context.Context, rev int64, _ <-chan struct{}) iter.Seq2[sdk.WatchBatch, error] {
 	return func(yield func(sdk.WatchBatch, error) bool) {
 		for b, err := range s.client.Watch(ctx, registry.Prefix, sdk.WithPrefix(), sdk.WithRev(rev)) {
 			retry.Sleep(ctx, time.Duration(s.lag.Load()))

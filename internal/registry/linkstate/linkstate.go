@@ -75,10 +75,6 @@ type Identity struct {
 	History historyid.ID `json:"history,omitzero"`
 }
 
-// Identities holds the names under which a link is enrolled in its two clusters, for the remedies in
-// its errors. A name is empty if the link has other credentials there.
-type Identities struct{ Local, Source string }
-
 // Continues reports whether the identities i and earlier may describe the same cluster, with no
 // restore or replacement in between.
 func (i Identity) Continues(earlier Identity) bool {

@@ -16,7 +16,7 @@ func TestSweepTellsAnAccidentFromADeregistration(t *testing.T) {
 	maintained := func(in *registry.Instance) { in.Epoch = 1 }
 	deregister := func(c removal.Cause) step {
 		return func(f *fixture, l int64) {
-			f.ok(registry.New(registry.Config{Store: f.client}).Deregister(removal.WithCause(f.Context(), c), l, ref))
+			f.ok(registry.New(registry.Config{Store: f.client}).DeregisterBecause(f.Context(), c, l, ref))
 		}
 	}
 	deletePrefix := func(prefix string) step {

@@ -110,7 +110,7 @@ func (s *site) deregister(h *modelHost, cause removal.Cause) {
 	reg := registry.New(registry.Config{Store: s.client})
 	for _, name := range twins {
 		ref := registry.Ref{NS: "default", Svc: name, ID: h.name}
-		s.ok(reg.Deregister(removal.WithCause(s.Context(), cause), h.lease, ref))
+		s.ok(reg.DeregisterBecause(s.Context(), cause, h.lease, ref))
 	}
 	s.record(h.name, hostrecord.Host{Lease: h.lease, Epoch: 1})
 	h.state = ""

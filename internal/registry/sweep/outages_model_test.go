@@ -68,7 +68,7 @@ func (p *program) abandon(lease int64) {
 
 func (p *program) deregister(cause removal.Cause) {
 	if p.held != 0 {
-		p.ok(p.registry().Deregister(removal.WithCause(p.Context(), cause), p.held, webOn("h1")))
+		p.ok(p.registry().DeregisterBecause(p.Context(), cause, p.held, webOn("h1")))
 	}
 	p.held = 0
 }

@@ -11,11 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
-
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/protocol/removal"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
@@ -29,22 +25,17 @@ type testNode struct {
 	store *crashCounter
 }
 
-// A crashCounter counts the instances that are deregistered with a cause. Pods have only one: a crash.
+// A crashCounter counts the instances that are deregistered as crashed.
 type crashCounter struct {
 	registrar.Store
 	crashes atomic.Int64
 }
 
-func (c *crashCounter) Deregister(ctx context.Context, lease int64, refs ...registry.Ref) error {
-	op := &pb.DeleteRangeRequest{Key: []byte(keyspace.Instances)}
-	plain := proto.Size(op)
-	removal.StateCause(ctx, &pb.TxnRequest{
-		Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: op}}},
-	})
-	if proto.Size(op) > plain {
+func (c *crashCounter) Deregister(ctx context.Context, cause removal.Cause, lease int64, refs ...registry.Ref) error {
+	if cause == removal.Crashed {
 		c.crashes.Add(int64(len(refs)))
 	}
-	return c.Store.Deregister(ctx, lease, refs...)
+	return c.Store.Deregister(ctx, cause, lease, refs...)
 }
 
 func newTestNode(t *testing.T) *testNode {

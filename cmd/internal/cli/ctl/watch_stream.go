@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/base/chanutil"
+	"github.com/musterhq/muster/internal/base/option"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/sdk"
 )
@@ -52,16 +53,17 @@ func (w *watch) options() []sdk.Option {
 func (w *watch) run(ctx context.Context, show *watchPrinter) error {
 	var warned time.Time
 	var canceled *pb.WatchResponse // the SDK retries some cancellations
-	watching := clientinfo.WithCancellation(ctx, func(resp *pb.WatchResponse) { canceled = resp })
-	watching = clientinfo.WithResume(watching, func(_ context.Context, err error) context.Context {
-		if (sdk.IsTransient(err) || status.Code(err) == codes.Unavailable) && time.Since(warned) > warningInterval {
-			warned = time.Now()
-			show.disconnected(err)
-		}
-		return nil
+	hooks := option.Internal[sdk.Option](clientinfo.RequestOptions{
+		OnCancel: func(resp *pb.WatchResponse) { canceled = resp },
+		OnBreak: func(err error) {
+			if (sdk.IsTransient(err) || status.Code(err) == codes.Unavailable) && time.Since(warned) > warningInterval {
+				warned = time.Now()
+				show.disconnected(err)
+			}
+		},
 	})
 
-	for batch, err := range show.v.client.Watch(watching, w.key, w.options()...) {
+	for batch, err := range show.v.client.Watch(ctx, w.key, append(w.options(), hooks)...) {
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)

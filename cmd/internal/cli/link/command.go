@@ -29,7 +29,6 @@ import (
 	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/internal/process/config"
 	"github.com/musterhq/muster/internal/process/systemd"
-	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -201,7 +200,7 @@ func (o *options) replicate(ctx context.Context, copies []link.Config, ready fun
 	}
 	errs := make([]error, len(copies))
 	for i, cfg := range copies {
-		cfg.Internal = linkstate.Identities{Local: o.local.enrolledName(), Source: o.from.enrolledName()}
+		cfg.LocalName, cfg.SourceName = o.local.enrolledName(), o.from.enrolledName()
 		faults := cfg.Warnings
 		cfg.Client, cfg.Warnings = client, func() []string { return append(faults(), mismatchWarnings(conn)...) }
 		wg.Go(func() {

@@ -87,10 +87,11 @@ func serve(ctx context.Context, s service) error {
 		case <-exited(cmd):
 			s.logger.Info("command ended; deregistering")
 			s.warnIfDaemonized(cmd)
+			cause := removal.Deregistered
 			if cmd.failed() && !l.isRequested(ctx) {
-				ctx = removal.WithCause(ctx, removal.Crashed)
+				cause = removal.Crashed
 			}
-			return l.finish(context.WithoutCancel(ctx), l.timeout)
+			return l.finish(context.WithoutCancel(ctx), cause, l.timeout)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/process/systemd"
+	"github.com/musterhq/muster/internal/protocol/removal"
 	lib "github.com/musterhq/muster/registrar"
 )
 
@@ -106,14 +107,14 @@ func (l *shutdown) run(ctx context.Context, sig syscall.Signal) error {
 		timeout = hurryTimeout
 	default:
 	}
-	return l.finish(ctx, timeout)
+	return l.finish(ctx, removal.Deregistered, timeout)
 }
 
 // finish deregisters the services and returns the command's exit error.
-func (l *shutdown) finish(ctx context.Context, timeout time.Duration) error {
+func (l *shutdown) finish(ctx context.Context, cause removal.Cause, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if err := l.reg.Close(ctx); err != nil {
+	if err := l.reg.CloseBecause(ctx, cause); err != nil {
 		l.logger.Warn("cannot deregister the services; they will be removed when their lease expires", "error", err)
 	} else {
 		l.logger.Info("deregistered")

@@ -1,5 +1,6 @@
-// Package dnsserver answers DNS queries about services over UDP and TCP from a watched catalog.
-// Queries never reach the store, except to subscribe to a name that a partial catalog lacks.
+// Package dnsserver, which may change in any release, answers DNS queries about services over UDP
+// and TCP from a watched catalog. Queries never reach the store, except to subscribe to a name that
+// a partial catalog lacks.
 //
 // Code belongs in this directory if it only reads the registry to answer or forward DNS queries.
 //

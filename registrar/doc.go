@@ -1,6 +1,7 @@
-// Package registrar keeps a host's services registered. It runs their health checks, holds one
-// lease, and updates the store to match the configuration, the sources of services and the check
-// results. It keeps doing so through any number of cluster outages.
+// Package registrar, which may change in any release, keeps a host's services registered. It runs
+// their health checks, holds one lease, and updates the store to match the configuration, the
+// sources of services and the check results. It keeps doing so through any number of cluster
+// outages.
 //
 // The packages in this directory find a host's services, serve Consul's API to them, and render
 // templates. The program around them is the agent, in cmd/internal/agent.

@@ -1,6 +1,7 @@
-// Package access authenticates and authorizes every gRPC and HTTP call on a member's client port.
-// It identifies the caller and checks in the access table whether that caller may use the method.
-// Permissions on keys are checked later, against the version of the store that the call uses.
+// Package access, which may change in any release, authenticates and authorizes every gRPC and HTTP
+// call on a member's client port. It identifies the caller and checks in the access table whether
+// that caller may use the method. Permissions on keys are checked later, against the version of the
+// store that the call uses.
 //
 // # Main types
 //

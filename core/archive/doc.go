@@ -1,5 +1,6 @@
-// Package archive defines the format of continuous backups, and decides what to restore and what to
-// delete. It does no I/O: package vault stores the objects, and package replay applies them.
+// Package archive, which may change in any release, defines the format of continuous backups, and
+// decides what to restore and what to delete. It does no I/O: package vault stores the objects, and
+// package replay applies them.
 //
 // # Layout
 //

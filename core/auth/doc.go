@@ -1,5 +1,6 @@
-// Package auth holds users, roles and the key ranges that roles give access to. It is part of the
-// replicated state, and uses no clock, randomness or I/O. Authentication is in core/authn.
+// Package auth, which may change in any release, holds users, roles and the key ranges that roles
+// give access to. It is part of the replicated state, and uses no clock, randomness or I/O.
+// Authentication is in core/authn.
 //
 // # Main types
 //

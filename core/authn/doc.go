@@ -1,5 +1,5 @@
-// Package authn authenticates users by password, by a token issued for that password, or by a
-// client certificate's common name.
+// Package authn, which may change in any release, authenticates users by password, by a token
+// issued for that password, or by a client certificate's common name.
 //
 // # Main types
 //

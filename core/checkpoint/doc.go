@@ -1,7 +1,7 @@
-// Package checkpoint stores the state at one log index as a bbolt file with etcd's bucket layout,
-// so that the file is a valid etcd snapshot. The bbolt library is not used, because it needs a real
-// file and writes four times more slowly. Checkpoints also go to sockets and to the simulator's
-// disk.
+// Package checkpoint, which may change in any release, stores the state at one log index as a bbolt
+// file with etcd's bucket layout, so that the file is a valid etcd snapshot. The bbolt library is
+// not used, because it needs a real file and writes four times more slowly. Checkpoints also go to
+// sockets and to the simulator's disk.
 //
 //   - Write streams buckets of ordered pairs to any io.Writer, without seeking.
 //   - Reader reads any bbolt file from etcd, packed or fragmented, and yields the pairs of a bucket

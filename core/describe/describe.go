@@ -1,5 +1,5 @@
-// Package describe says in words what a replicated command has done. The history, "muster backup log"
-// and the member's log all use it.
+// Package describe, which may change in any release, says in words what a replicated command has
+// done. The history, "muster backup log" and the member's log all use it.
 //
 // Descriptions are built from chosen fields, never from whole requests, so that a new secret field
 // cannot leak.

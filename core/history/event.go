@@ -1,4 +1,5 @@
-// Package history keeps a member's record of what happened, when, and who did it.
+// Package history, which may change in any release, keeps a member's record of what happened, when,
+// and who did it.
 //
 // The record is not replicated state. It creates no revisions, outlasts compactions, and works without
 // a quorum. Every member records the commands that it applies, and sends the events that only it has

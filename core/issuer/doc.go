@@ -1,5 +1,5 @@
-// Package issuer is a member's certificate authority. It enrolls machines, renews their
-// certificates and its member's own, and rotates the CAs.
+// Package issuer, which may change in any release, is a member's certificate authority. It enrolls
+// machines, renews their certificates and its member's own, and rotates the CAs.
 //
 // The replicated state holds the public part: the trust, the tokens and the identities (see
 // internal/identity/enroll). The private keys are files, which package keyring maintains.

@@ -1,5 +1,5 @@
-// Package journal records the user, time and command of each recent revision, and the periods when
-// members were unreachable.
+// Package journal, which may change in any release, records the user, time and command of each
+// recent revision, and the periods when members were unreachable.
 //
 // The store's records lack this information, but each command in the log carries the user, the
 // leader's time and the member that received the request. Every member records these as it applies

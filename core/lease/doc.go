@@ -1,5 +1,5 @@
-// Package lease implements leases: a replicated table of grants, and the leader's unreplicated
-// timers that decide when they expire.
+// Package lease, which may change in any release, implements leases: a replicated table of grants,
+// and the leader's unreplicated timers that decide when they expire.
 //
 // Table is part of the replicated state. It changes only when a command is applied, uses no clock
 // and is equal on all members. Lessor runs only on the leader. It tracks the deadlines but changes

@@ -1,5 +1,6 @@
-// Package machine is the deterministic state machine. It holds the whole replicated state: keys,
-// leases, members, users, enrolled identities, alarms and settings.
+// Package machine, which may change in any release, is the deterministic state machine. It holds
+// the whole replicated state: keys, leases, members, users, enrolled identities, alarms and
+// settings.
 //
 // Machine.Apply executes one command. It uses no clock, randomness or I/O, so all members that
 // apply the same log have the same state, including those that start from a checkpoint. Each log

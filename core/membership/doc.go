@@ -1,4 +1,5 @@
-// Package membership holds the cluster's member list and the rules for changing it.
+// Package membership, which may change in any release, holds the cluster's member list and the
+// rules for changing it.
 //
 // A Member is one node. It has a 64-bit ID and peer URLs, may be a learner, and publishes its name
 // and client URLs once it runs. A Set is the replicated list of members, together with the IDs of

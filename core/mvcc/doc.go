@@ -1,5 +1,5 @@
-// Package mvcc is the in-memory, multi-version key-value store. It holds every version of every key
-// since the last compaction.
+// Package mvcc, which may change in any release, is the in-memory, multi-version key-value store.
+// It holds every version of every key since the last compaction.
 //
 // # A worked example
 //

@@ -1,4 +1,5 @@
-// Package node combines raft, the state machine, the log and the watch hub into one cluster member.
+// Package node, which may change in any release, combines raft, the state machine, the log and the
+// watch hub into one cluster member.
 //
 // # Main types
 //

@@ -1,7 +1,7 @@
-// Package ops serves a member's operational HTTP endpoints: /version, /health, /livez, /readyz,
-// /metrics and /debug/vars. Paths, responses and metric names match etcd's, so probes, dashboards
-// and alerts work unchanged. Only the profiling routes, which [Ops.RegisterProfiles] adds, accept
-// methods other than GET.
+// Package ops, which may change in any release, serves a member's operational HTTP endpoints:
+// /version, /health, /livez, /readyz, /metrics and /debug/vars. Paths, responses and metric names
+// match etcd's, so probes, dashboards and alerts work unchanged. Only the profiling routes, which
+// [Ops.RegisterProfiles] adds, accept methods other than GET.
 //
 // # Main types
 //

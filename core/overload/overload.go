@@ -1,5 +1,6 @@
-// Package overload decides when so many clients wait for a member that their silence proves nothing.
-// The member then lets no lease expire, suspects no host, and keeps streams open without a leader.
+// Package overload, which may change in any release, decides when so many clients wait for a member
+// that their silence proves nothing. The member then lets no lease expire, suspects no host, and
+// keeps streams open without a leader.
 package overload
 
 import "time"

@@ -1,5 +1,5 @@
-// Package pki builds a member's TLS configurations for clients, peers and metrics, and reloads them
-// when a file changes.
+// Package pki, which may change in any release, builds a member's TLS configurations for clients,
+// peers and metrics, and reloads them when a file changes.
 //
 // # Main types
 //

@@ -1,4 +1,5 @@
-// Package replica owns raft's RawNode and the in-memory window of the log that raft reads.
+// Package replica, which may change in any release, owns raft's RawNode and the in-memory window of
+// the log that raft reads.
 //
 // A Replica has no goroutine or clock and does no I/O. Ticks, peer messages and finished disk work
 // are arguments, and [Replica.Ready] returns the resulting work as plain values. The goroutines

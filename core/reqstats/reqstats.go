@@ -1,4 +1,5 @@
-// Package reqstats counts a member's requests by user, client host and key prefix.
+// Package reqstats, which may change in any release, counts a member's requests by user, client
+// host and key prefix.
 //
 // A [Meter] counts only while it is being read regularly. At other times it adds only one atomic
 // load to each request. Its tables have a limited size; once a table is full, requests with new

@@ -1,6 +1,6 @@
-// Package simtest is the deterministic simulator. It runs whole clusters from a seed: real
-// steppers, logs, checkpoints, machines and watch hubs over a simulated network, disk and clock, in
-// one goroutine and virtual time. DESIGN.md has the commands.
+// Package simtest, which may change in any release, is the deterministic simulator. It runs whole
+// clusters from a seed: real steppers, logs, checkpoints, machines and watch hubs over a simulated
+// network, disk and clock, in one goroutine and virtual time. DESIGN.md has the commands.
 //
 // # Main types
 //

@@ -1,5 +1,6 @@
-// Package transport carries bytes between the members of a cluster. Only members connect to a peer
-// port, so it uses plain frames over TCP where etcd uses HTTP.
+// Package transport, which may change in any release, carries bytes between the members of a
+// cluster. Only members connect to a peer port, so it uses plain frames over TCP where etcd uses
+// HTTP.
 //
 // # Main types
 //

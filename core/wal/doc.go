@@ -1,5 +1,5 @@
-// Package wal stores the raft log on disk. It is the only place where a write must be durable
-// before it is acknowledged.
+// Package wal, which may change in any release, stores the raft log on disk. It is the only place
+// where a write must be durable before it is acknowledged.
 //
 // # Main types
 //

@@ -1,4 +1,4 @@
-// Package watch fans committed events out to watchers.
+// Package watch, which may change in any release, fans committed events out to watchers.
 //
 // # Main types
 //

@@ -26,6 +26,9 @@ const usualLeaseTTL = 30 * time.Second
 // ErrNoInstance is returned when no serving instance matches the target.
 var ErrNoInstance = errors.New("balance: no serving instance")
 
+// ErrNotFollowed is returned under catalog.FollowUsed if a service cannot be fetched.
+var ErrNotFollowed = catalog.ErrNotFollowed
+
 // Config configures a Balancer. Only Client is required.
 type Config struct {
 	Client *sdk.Client

@@ -86,7 +86,7 @@
 //   - If the client may not read the registry, HTTP requests fail with sdk.ErrPermissionDenied or
 //     sdk.ErrUnauthenticated, and gRPC calls with that error's text. The balancer keeps trying.
 //   - Under catalog.FollowUsed, a request for a service that is not followed yet waits up to 5 s
-//     for it. If the service cannot be fetched, the error is catalog.ErrNotFollowed.
+//     for it. If the service cannot be fetched, the error is [ErrNotFollowed].
 //
 // # Cost
 //

@@ -1,6 +1,7 @@
-// Package catalog caches the service registry in memory. An immutable [Snapshot] holds all
-// services, their instances and their effective health. It is replaced atomically as the store
-// changes, so DNS answers and load-balancing decisions need no I/O.
+// Package catalog, which may change in any release, caches the service registry in memory. An
+// immutable [Snapshot] holds all services, their instances and their effective health. It is
+// replaced atomically as the store changes, so DNS answers and load-balancing decisions need no
+// I/O.
 //
 // [Open] starts a [Catalog], and [Catalog.Snapshot] returns the latest snapshot. [Catalog.Updates]
 // and Config.OnChange report changes.

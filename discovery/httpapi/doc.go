@@ -1,5 +1,5 @@
-// Package httpapi serves the registry over HTTP and JSON, so that programs without an SDK can
-// register, look up and watch services.
+// Package httpapi, which may change in any release, serves the registry over HTTP and JSON, so that
+// programs without an SDK can register, look up and watch services.
 //
 //	curl -X PUT http://127.0.0.1:2379/v1/services/web/instances/web-1 \
 //	     -d '{"endpoints":[{"name":"http","addr":"10.0.0.7","port":8080}],"ttl":15}'

@@ -1,5 +1,5 @@
-// Package link replicates another cluster's registry, or a prefix of its keys, into the local
-// store. `muster link` calls [Run].
+// Package link, which may change in any release, replicates another cluster's registry, or a prefix
+// of its keys, into the local store. `muster link` calls [Run].
 //
 // # Replication
 //

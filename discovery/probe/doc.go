@@ -1,4 +1,5 @@
-// Package probe runs health checks, and turns their individual results into a stable status.
+// Package probe, which may change in any release, runs health checks, and turns their individual
+// results into a stable status.
 //
 // # Types
 //

@@ -1,6 +1,6 @@
-// Package answer builds the answers to DNS questions about services. It provides a pure function
-// from a catalog snapshot and a question to record sections, and packs those into a message of
-// bounded size.
+// Package answer, which may change in any release, builds the answers to DNS questions about
+// services. It provides a pure function from a catalog snapshot and a question to record sections,
+// and packs those into a message of bounded size.
 //
 // # Names
 //

@@ -1,4 +1,5 @@
-// Package forward sends DNS queries to upstream resolvers and caches their replies.
+// Package forward, which may change in any release, sends DNS queries to upstream resolvers and
+// caches their replies.
 //
 // A [Forwarder] tries its upstreams in turn, starting with the one that answered last. It uses UDP,
 // and retries over TCP if the reply is truncated. A [Reply] is cached in wire format and copied to

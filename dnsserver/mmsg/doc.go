@@ -1,5 +1,6 @@
-// Package mmsg receives and sends UDP datagrams in batches. On Linux it uses one recvmmsg or
-// sendmmsg call per batch. On other systems the same API handles one datagram at a time.
+// Package mmsg, which may change in any release, receives and sends UDP datagrams in batches. On
+// Linux it uses one recvmmsg or sendmmsg call per batch. On other systems the same API handles one
+// datagram at a time.
 //
 // A DNS answer costs less to compute than to receive and send: a bare UDP echo server spends 85–90
 // % of its CPU time in the kernel, so only fewer system calls help. golang.org/x/net also has

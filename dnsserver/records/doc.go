@@ -1,6 +1,6 @@
-// Package records manages DNS names that are not services. They are stored below /skydns in the
-// format that SkyDNS, CoreDNS and external-dns share: the key is the name's labels in reverse
-// order, and the value is JSON.
+// Package records, which may change in any release, manages DNS names that are not services. They
+// are stored below /skydns in the format that SkyDNS, CoreDNS and external-dns share: the key is
+// the name's labels in reverse order, and the value is JSON.
 //
 //	/skydns/org/example/db/x1    {"host": "10.0.0.5", "port": 5432}
 //

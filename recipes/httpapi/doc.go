@@ -1,6 +1,7 @@
-// Package httpapi serves locks, semaphores, elections, queues and topics over HTTP, for programs in
-// any language. Members and agents mount it; docs/guides/http-recipes.md is the manual. It uses the
-// same keys as the Go recipes, so both kinds of client can share a lock or a queue.
+// Package httpapi, which may change in any release, serves locks, semaphores, elections, queues and
+// topics over HTTP, for programs in any language. Members and agents mount it;
+// docs/guides/http-recipes.md is the manual. It uses the same keys as the Go recipes, so both kinds
+// of client can share a lock or a queue.
 //
 // # Holds
 //

@@ -1,6 +1,6 @@
-// Package rpc serves etcd's lock and election services, v3lockpb.Lock and v3electionpb.Election,
-// for gRPC clients in any language. They share their wait queues with the packages lock and
-// election, with etcdctl and with `muster ctl lock`.
+// Package rpc, which may change in any release, serves etcd's lock and election services,
+// v3lockpb.Lock and v3electionpb.Election, for gRPC clients in any language. They share their wait
+// queues with the packages lock and election, with etcdctl and with `muster ctl lock`.
 //
 //	rpc.Register(grpcServer, func(context.Context) (*sdk.Client, error) { return client, nil })
 //

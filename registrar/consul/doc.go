@@ -1,5 +1,5 @@
-// Package consul serves the parts of Consul's HTTP API that are used for service discovery and
-// configuration, so that Consul clients work unchanged.
+// Package consul, which may change in any release, serves the parts of Consul's HTTP API that are
+// used for service discovery and configuration, so that Consul clients work unchanged.
 //
 //   - /v1/health and /v1/catalog are served from the in-memory catalog (reads.go), with blocking
 //     queries (blocking.go).

@@ -1,5 +1,6 @@
-// Package source provides the sources of a registrar's services. A source only declares its
-// instances through Registrar.Set; the registrar runs the checks and writes to the store.
+// Package source, which may change in any release, provides the sources of a registrar's services.
+// A source only declares its instances through Registrar.Set; the registrar runs the checks and
+// writes to the store.
 //
 //   - [Dir] follows a directory of service files in Muster's YAML or Consul's JSON and HCL.
 //   - [API] accepts services over HTTP and saves them in a file.

@@ -1,5 +1,5 @@
-// Package template keeps files up to date from Go templates over services and keys, with
-// consul-template's function names.
+// Package template, which may change in any release, keeps files up to date from Go templates over
+// services and keys, with consul-template's function names.
 //
 // A [Renderer] has one goroutine for each [File]. That goroutine renders the template, runs the
 // check command on a temporary file, renames that file over the destination and runs the reload

@@ -20,8 +20,8 @@
 //   - [View] is an immutable, consistent snapshot of the prefix at one revision.
 //   - [Value] is one key decoded into a type, for configuration that is reloaded while the program
 //     runs. It keeps the last valid value.
-//   - [Feed] and [Mirror] are the parts of a Cache. Use them to keep the keys in another data
-//     structure, as the service catalog does.
+//   - [Feed] and [Mirror] are the parts of a Cache, with which Muster's own programs keep keys in
+//     other data structures. They may change in any release.
 //
 // # How it works
 //

@@ -75,7 +75,8 @@ func (cfg Config) withDefaults() (Config, error) {
 	return cfg, nil
 }
 
-// A Mirror is a data structure that a [Feed] keeps up to date. Calls of its methods never overlap.
+// A Mirror, which may change in any release, is a data structure that a [Feed] keeps up to date.
+// Calls of its methods never overlap.
 type Mirror interface {
 	// Begin starts a change and discards any uncommitted one. If reset is true, a full listing
 	// follows, and the change starts from an empty state.
@@ -86,8 +87,8 @@ type Mirror interface {
 	Commit(rev int64)
 }
 
-// A Rememberer is a Mirror that distinguishes stale data from live data. Other mirrors get no stale
-// data except that of Config.File.
+// A Rememberer, which may change in any release, is a Mirror that distinguishes stale data from
+// live data. Other mirrors get no stale data except that of Config.File.
 type Rememberer interface {
 	// Remember is called instead of Commit for data that was current at the given time or earlier.
 	// For Config.File, the call happens before Follow returns. Without a usable file, it happens if the
@@ -98,8 +99,8 @@ type Rememberer interface {
 	Remember(rev int64, at time.Time)
 }
 
-// A HistoryObserver is a Mirror that needs to know the history ID of its revisions; see
-// [sdk.Client.History].
+// A HistoryObserver, which may change in any release, is a Mirror that needs to know the history ID
+// of its revisions; see [sdk.Client.History].
 type HistoryObserver interface {
 	// ObserveHistory is called before the Commit of each listing and before Remember. id is the
 	// history ID, or "" if it is unknown. If replaced is true, the cluster was restored or replaced
@@ -107,14 +108,15 @@ type HistoryObserver interface {
 	ObserveHistory(id string, replaced bool)
 }
 
-// Optional is implemented by a Mirror that can work without access to its prefix.
+// Optional, which may change in any release, is implemented by a Mirror that can work without
+// access to its prefix.
 type Optional interface {
 	// Refused is called when the user may not read the prefix. The feed logs that once and keeps
 	// retrying.
 	Refused()
 }
 
-// Feed keeps a Mirror up to date until Close.
+// A Feed, which may change in any release, keeps a Mirror up to date until Close.
 type Feed struct {
 	cfg    Config
 	mirror Mirror
@@ -145,14 +147,15 @@ type Feed struct {
 	}
 }
 
-// Follow starts a feed that keeps m up to date. It does not block. It returns [ErrNoSource] if cfg
-// has no Client or Source. The feed runs until Close, regardless of ctx.
+// Follow, which may change in any release, starts a feed that keeps m up to date. It does not
+// block. It returns [ErrNoSource] if cfg has no Client or Source. The feed runs until Close,
+// regardless of ctx.
 func Follow(ctx context.Context, cfg Config, m Mirror) (*Feed, error) {
 	return FollowSince(ctx, cfg, m, time.Now())
 }
 
-// FollowSince is like [Follow] for a caller that has been waiting for data since began. That time
-// counts towards the delay before a stale start.
+// FollowSince, which may change in any release, is like [Follow] for a caller that has been waiting
+// for data since began. That time counts towards the delay before a stale start.
 func FollowSince(ctx context.Context, cfg Config, m Mirror, began time.Time) (*Feed, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err

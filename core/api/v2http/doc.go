@@ -1,7 +1,7 @@
-// Package v2http serves etcd's v2 HTTP API on the v3 keyspace. Clients of either version can read
-// and watch keys written through the other, and see them expire. The path /a/b is the v3 key
-// "/a/b". A node's indices are the key's revisions, and the index of a response is the store's
-// revision.
+// Package v2http, which may change in any release, serves etcd's v2 HTTP API on the v3 keyspace.
+// Clients of either version can read and watch keys written through the other, and see them expire.
+// The path /a/b is the v3 key "/a/b". A node's indices are the key's revisions, and the index of a
+// response is the store's revision.
 //
 // # How it works
 //

@@ -1,5 +1,6 @@
-// Package v3json serves etcd's v3 API as JSON over HTTP, for curl and for languages without gRPC.
-// It provides POST /v3/kv/put and etcd's other paths, with etcd's bodies and errors.
+// Package v3json, which may change in any release, serves etcd's v3 API as JSON over HTTP, for curl
+// and for languages without gRPC. It provides POST /v3/kv/put and etcd's other paths, with etcd's
+// bodies and errors.
 //
 // # Main types
 //

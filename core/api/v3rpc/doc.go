@@ -1,5 +1,6 @@
-// Package v3rpc implements etcd's v3 gRPC API on a Muster member. The services KV, Lease, Watch,
-// Cluster, Maintenance, Auth and grpc.health.v1 are wire-compatible with etcd's clients.
+// Package v3rpc, which may change in any release, implements etcd's v3 gRPC API on a Muster member.
+// The services KV, Lease, Watch, Cluster, Maintenance, Auth and grpc.health.v1 are wire-compatible
+// with etcd's clients.
 //
 // # Main types
 //

@@ -1,4 +1,5 @@
-// Package replay rebuilds a cluster's past states from an archive.
+// Package replay, which may change in any release, rebuilds a cluster's past states from an
+// archive.
 //
 // A replay loads a base and applies the log entries that follow it, with the code that members use.
 // [Restore] stops at a moment, [Verify] replays everything, and [Log] reports each change on the

@@ -1,6 +1,6 @@
-// Package source reads a member's log and state for continuous backup. It is the client of the gRPC
-// service musterpb.Backup, which every member serves, including learners and members without a
-// quorum.
+// Package source, which may change in any release, reads a member's log and state for continuous
+// backup. It is the client of the gRPC service musterpb.Backup, which every member serves,
+// including learners and members without a quorum.
 //
 // [Follow] streams the entries that a member has applied, and [Base] copies its state. Both take an
 // anchor, and fail with a [*Refusal] unless the member's log holds exactly that entry. A refusal

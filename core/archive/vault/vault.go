@@ -1,5 +1,5 @@
-// Package vault reads and writes an archive in a [blob.Store]. It adds compression and encryption
-// to the format that package archive defines.
+// Package vault, which may change in any release, reads and writes an archive in a [blob.Store]. It
+// adds compression and encryption to the format that package archive defines.
 //
 // Errors name the object. They wrap [archive.ErrDamaged] or [archive.ErrVersion] if its content is
 // unusable, [ErrKey] if it cannot be decrypted with the given keys, and otherwise the store's error.

@@ -1,4 +1,5 @@
-// Package keyring keeps a member's CA keys and its own certificates in a directory.
+// Package keyring, which may change in any release, keeps a member's CA keys and its own
+// certificates in a directory.
 //
 // # Files
 //

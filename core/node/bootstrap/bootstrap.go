@@ -1,4 +1,5 @@
-// Package bootstrap bootstraps a new cluster, and detects a member that did so by mistake.
+// Package bootstrap, which may change in any release, bootstraps a new cluster, and detects a
+// member that did so by mistake.
 //
 // A member may bootstrap a cluster alone, be joined by others, lose its disk and restart with its
 // original flags. It then bootstraps again, because its flags list no peer that it could query. Two

@@ -1,6 +1,7 @@
-// Package datadir defines the names of the files in a member's data directory, and reads and writes
-// the small ones. Writes are atomic: after a crash, a file has either its old or its new content.
-// The log is managed by core/wal, and the checkpoints by core/checkpoint.
+// Package datadir, which may change in any release, defines the names of the files in a member's
+// data directory, and reads and writes the small ones. Writes are atomic: after a crash, a file has
+// either its old or its new content. The log is managed by core/wal, and the checkpoints by
+// core/checkpoint.
 package datadir
 
 import (

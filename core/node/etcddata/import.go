@@ -1,6 +1,7 @@
-// Package etcddata imports the data directory of a stopped etcd 3.4 or later: its database, plus
-// any newer entries in its WAL. The database alone lacks the last writes before a crash. The
-// package has its own WAL reader, because etcd's depends on its whole server module.
+// Package etcddata, which may change in any release, imports the data directory of a stopped etcd
+// 3.4 or later: its database, plus any newer entries in its WAL. The database alone lacks the last
+// writes before a crash. The package has its own WAL reader, because etcd's depends on its whole
+// server module.
 //
 // etcd's v2 store is reported but not imported, because its keys could collide with v3 keys.
 package etcddata

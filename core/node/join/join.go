@@ -1,5 +1,6 @@
-// Package join adds a member without data to its cluster. The member looks up its ID, verifies that
-// no other host has used that ID, and requests to be added if no operator has added it.
+// Package join, which may change in any release, adds a member without data to its cluster. The
+// member looks up its ID, verifies that no other host has used that ID, and requests to be added if
+// no operator has added it.
 //
 // A joiner begins at index 0 with an empty log and no state; the leader sends it a checkpoint. The
 // joiner needs only its identity, which it writes to the log's header before it takes part in raft.

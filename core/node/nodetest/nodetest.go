@@ -1,4 +1,5 @@
-// Package nodetest provides test helpers for core/node and its subpackages.
+// Package nodetest, which may change in any release, provides test helpers for core/node and its
+// subpackages.
 package nodetest
 
 import (

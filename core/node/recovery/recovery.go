@@ -1,5 +1,5 @@
-// Package recovery recovers a cluster that has permanently lost its quorum. It turns one surviving
-// member into a new single-member cluster.
+// Package recovery, which may change in any release, recovers a cluster that has permanently lost
+// its quorum. It turns one surviving member into a new single-member cluster.
 package recovery
 
 import (

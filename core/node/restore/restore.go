@@ -1,5 +1,5 @@
-// Package restore creates the data directory of a new cluster's initial member from an etcd or
-// Muster snapshot file.
+// Package restore, which may change in any release, creates the data directory of a new cluster's
+// initial member from an etcd or Muster snapshot file.
 //
 // A restore checks everything before its first write. From then until it is complete, the directory
 // contains the marker file datadir.Restoring. A member refuses to start in such a directory, and

@@ -1,5 +1,5 @@
-// Package snapshot writes and reads a member's state in etcd's snapshot format. The format is used
-// both for checkpoints and for the snapshots that clients save.
+// Package snapshot, which may change in any release, writes and reads a member's state in etcd's
+// snapshot format. The format is used both for checkpoints and for the snapshots that clients save.
 package snapshot
 
 import (

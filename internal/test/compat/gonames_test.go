@@ -1,77 +1,98 @@
 package compat
 
 import (
-	"encoding/json"
-	"errors"
-	"go/importer"
-	"go/token"
 	"go/types"
-	"io"
+	"maps"
 	"os"
-	"os/exec"
 	"path"
+	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
-const module = "github.com/musterhq/muster/"
-
-// importableRoots lists the directories whose packages ARCHITECTURE.md declares importable.
-var importableRoots = []string{"sdk", "recipes", "discovery", "registrar", "dnsserver"}
-
 func TestReleasedGoNamesStay(t *testing.T) {
-	now := Offer{}
-	for _, pkg := range loadPackages(t) {
-		n := names{of: now, pkg: pkg}
-		for _, name := range pkg.Scope().Names() {
-			if o := pkg.Scope().Lookup(name); o.Exported() {
-				n.object(o)
-			}
-		}
-	}
-	Hold(t, Go, now, nil)
+	promised, others := goNames(t)
+	Hold(t, Go, promised, others)
 }
 
-// loadPackages returns the compiler's type information for the importable packages.
-func loadPackages(t *testing.T) []*types.Package {
+func TestEachImportablePackageIsPromisedOrMayChange(t *testing.T) {
+	guide := string(must.Have(os.ReadFile(filepath.Join(root, "docs/guides/go.md")))(t))
+	for _, p := range listImportable(t) {
+		dir := strings.TrimPrefix(p.ImportPath, module)
+		recorded := len(Names(t, Go, dir+".")) > 0
+		linked := strings.Contains(guide, "(../../"+dir+")")
+		if !recorded && !linked && !strings.Contains(p.Doc, mayChange) && len(exportedDocs(t, p)) > 0 {
+			t.Errorf("users can import %s, but the previous release did not promise it: "+
+				"link to it in docs/guides/go.md, or say in its first sentence that it %s", dir, mayChange)
+		}
+	}
+}
+
+func TestThePromiseFollowsTheCommentsAndTheTypesInUse(t *testing.T) {
+	promised, others := goNames(t)
+	for name, want := range map[string]bool{
+		"sdk.Open":                     true,
+		"sdk/cache.(*Cache).Wait":      true,
+		"sdk/cache.Follow":             false, // its own comment says so
+		"sdk/cache.(*Feed).Close":      false,
+		"discovery/catalog.Open":       false, // its package's comment says so
+		"discovery/catalog.Scope":      true,  // the type of a field of balance.Config
+		"discovery/catalog.FollowUsed": true,
+	} {
+		_, got := promised[name]
+		if _, other := others[name]; got != want || other == want {
+			t.Errorf("%s: promised is %v and merely present is %v, want %v and %v", name, got, other, want, !want)
+		}
+	}
+}
+
+// exportedType matches the names that typeText gives to exported types.
+var exportedType = regexp.MustCompile(`[\w/]+\.[A-Z]\w*`)
+
+// goNames returns the exported names of the importable packages outside the core. A name is
+// promised unless the first sentence about it or its package says that it may change. So is each
+// type that a promised name refers to, with its fields, methods and constants.
+func goNames(t *testing.T) (promised, others Offer) {
 	t.Helper()
-	args := []string{"list", "-export", "-deps", "-json=ImportPath,Export"}
-	for _, folder := range importableRoots {
-		args = append(args, module+folder+"/...")
-	}
-	cmd := exec.CommandContext(t.Context(), "go", args...)
-	// Disable cgo, which the race detector enables. With cgo, most dependencies would be
-	// recompiled.
-	cmd.Env, cmd.Stderr = append(cmd.Environ(), "CGO_ENABLED=0"), os.Stderr
-	out, err := cmd.Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	var ours []string
-	exports := map[string]string{}
-	for d := json.NewDecoder(strings.NewReader(string(out))); ; {
-		var p struct{ ImportPath, Export string }
-		if err := d.Decode(&p); errors.Is(err, io.EOF) {
-			break
-		} else if err != nil {
-			t.Fatal(err)
-		}
-		exports[p.ImportPath] = p.Export
-		rest, ok := strings.CutPrefix(p.ImportPath, module)
-		if top, _, _ := strings.Cut(rest, "/"); ok && top != "core" && !strings.Contains(rest, "internal/") {
-			ours = append(ours, p.ImportPath)
+	var paths []string
+	listed := map[string]listedPackage{}
+	for _, p := range listImportable(t) {
+		if strings.HasPrefix(p.ImportPath, module) && !strings.HasPrefix(p.ImportPath, module+"core/") {
+			paths, listed[p.ImportPath] = append(paths, p.ImportPath), p
 		}
 	}
-	from := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) })
-	var pkgs []*types.Package
-	for _, p := range ours {
-		pkg, err := from.Import(p)
-		if err != nil {
-			t.Fatal(err)
+
+	var pending []string
+	declared := map[string]Offer{} // the names that each declaration brings with it
+	others, from := Offer{}, newImporter(t, paths)
+	for _, importPath := range paths {
+		pkg, dir := must.Have(from.Import(importPath))(t), strings.TrimPrefix(importPath, module)
+		for name, sentence := range exportedDocs(t, listed[importPath]) {
+			o, key := pkg.Scope().Lookup(name), dir+"."+name
+			if !strings.Contains(listed[importPath].Doc+sentence, mayChange) {
+				pending = append(pending, key)
+			}
+			n := names{of: Offer{}, pkg: pkg}
+			n.object(o)
+			n.constantsOf(o)
+			declared[key] = n.of
+			maps.Copy(others, n.of)
 		}
-		pkgs = append(pkgs, pkg)
 	}
-	return pkgs
+
+	promised = Offer{}
+	for i := 0; i < len(pending); i++ {
+		for name, definition := range declared[pending[i]] {
+			promised[name] = definition
+			pending = append(pending, exportedType.FindAllString(definition, -1)...)
+			delete(others, name)
+		}
+		delete(declared, pending[i])
+	}
+	return promised, others
 }
 
 // names collects a package's exported names and their definitions.
@@ -98,6 +119,18 @@ func (n names) object(o types.Object) {
 			return
 		}
 		n.typeName(o)
+	}
+}
+
+// constantsOf adds the exported constants of o, if that is a type.
+func (n names) constantsOf(o types.Object) {
+	if _, ok := o.(*types.TypeName); !ok {
+		return
+	}
+	for _, name := range n.pkg.Scope().Names() {
+		if c, ok := n.pkg.Scope().Lookup(name).(*types.Const); ok && c.Exported() && c.Type() == o.Type() {
+			n.object(c)
+		}
 	}
 }
 

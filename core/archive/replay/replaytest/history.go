@@ -1,4 +1,5 @@
-// Package replaytest writes archives whose entries, times and faults a test chooses.
+// Package replaytest, which may change in any release, writes archives whose entries, times and
+// faults a test chooses.
 package replaytest
 
 import (

@@ -1,5 +1,6 @@
-// Package wire encodes the log entries in the data of a musterpb.Backup/Log stream, which members
-// send and package source receives. The service's schema defines the format.
+// Package wire, which may change in any release, encodes the log entries in the data of a
+// musterpb.Backup/Log stream, which members send and package source receives. The service's schema
+// defines the format.
 package wire
 
 import (

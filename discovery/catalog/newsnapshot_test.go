@@ -2,12 +2,13 @@ package catalog_test
 
 import (
 	"fmt"
+	"testing"
 
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/registry"
 )
 
-func ExampleNewSnapshot() {
+func TestNewSnapshotSortsInstancesAndDerivesTheirStatus(t *testing.T) {
 	web := func(id string, state registry.State) registry.Instance {
 		return registry.Instance{
 			ID: id, NS: "default", Svc: "web", State: state,
@@ -15,10 +16,11 @@ func ExampleNewSnapshot() {
 		}
 	}
 	s := catalog.NewSnapshot(5, web("b", registry.StateUp), web("a", registry.StateDraining))
+	got, want := "", "a DRAINING false\nb PASSING true\n"
 	for _, i := range s.Service("default", "web").Instances {
-		fmt.Println(i.Instance.ID, i.Status, i.Serving)
+		got += fmt.Sprintln(i.Instance.ID, i.Status, i.Serving)
 	}
-	// Output:
-	// a DRAINING false
-	// b PASSING true
+	if got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
 }

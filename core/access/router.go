@@ -253,8 +253,10 @@ func (r *Router) dispatch(w http.ResponseWriter, q *http.Request, row *mount) {
 		}
 		c.NoteCaller(ctx)
 		q = q.WithContext(ctx)
-	} else if c != nil && c.NeedsLogin && row.Access != Public && row.Access != Requests {
-		writeAuthError(w, q, row.Handler, ErrUnauthenticated)
+	} else if err := r.cfg.Authorizer.AdmitWithoutCertificate(row.Access, c, func() bool {
+		return q.Header.Get(relayed.NeedsLoginKey) != ""
+	}); err != nil {
+		Deny(w, q, err.Error(), http.StatusForbidden)
 		return
 	}
 	// Call Carry even if authentication is disabled: it also passes on the client's address, which

@@ -67,8 +67,8 @@ type Client struct {
 	Key enroll.Digest
 	// Manual is set if CommonName is from a manually issued certificate.
 	Manual *manualcert.Validity
-	// NeedsLogin is set if the client omitted an optional certificate. Its calls are refused while
-	// authentication is disabled, because they would have all permissions.
+	// NeedsLogin is set if the client has no certificate, and is remote or was asked for one. Its
+	// calls are refused while authentication is disabled, because they would have all permissions.
 	NeedsLogin bool
 }
 

@@ -37,6 +37,8 @@ type Config struct {
 	// PeersAuthenticated is set if only members can connect to the peer port, and only over TLS.
 	// Otherwise the member neither sends nor fetches keys.
 	PeersAuthenticated bool
+	// ClientCertAuth is set if the member requires client certificates. An export records that.
+	ClientCertAuth bool
 
 	Node       *node.Node
 	Logger     *slog.Logger

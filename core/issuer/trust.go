@@ -92,6 +92,7 @@ func (i *Issuer) export(ctx context.Context, v *machine.View, _ enroll.Empty) (e
 		User: access.From(ctx).User, From: callerAddress(ctx),
 	})
 	export := ring.Export()
+	export.ClientCertAuth = i.cfg.ClientCertAuth
 	export.Trust.Exported = certclock.Now().UnixNano() // for a cluster that imports the file
 	return export, nil
 }

@@ -72,6 +72,7 @@ func (s *Server) announceReady() {
 	}
 	s.router.Partial(false)
 	s.log.Debug("mounted HTTP routes", "patterns", strings.Join(s.Routes(), ","))
+	s.reportStrangers()
 	s.log.Info("ready to serve client requests")
 	close(s.ready)
 }

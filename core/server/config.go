@@ -69,7 +69,11 @@ type Config struct {
 	// OwnAdminProfile makes AdminProfile the profile of an administrator that belongs to this
 	// member. The member creates and renews it, and it ends when the member is removed.
 	OwnAdminProfile bool
-	// AllowInsecure permits listeners without TLS on addresses other than loopback.
+	// TolerateUnusedClientAuth lets a member without an HTTPS listener start although TLS.ClientAuth
+	// is set, as etcd does.
+	TolerateUnusedClientAuth bool
+	// AllowInsecure permits network listeners without TLS or authenticated peers, and serves remote
+	// clients without a certificate while authentication is disabled.
 	AllowInsecure                            bool
 	InitialCluster                           string // name=url,name=url…; default: only this member
 	InitialClusterState, InitialClusterToken string

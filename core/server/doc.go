@@ -87,15 +87,16 @@
 //   - Listeners are bound before the data directory is touched, so a port in use causes one clear
 //     error and no side effect.
 //   - While authentication is disabled, a port that asks for certificates serves no client without
-//     one, even with --client-cert-optional.
+//     one, even with --client-cert-optional. Any other port then serves only local clients, unless
+//     Config.AllowInsecure is set.
 //   - A connection counts against the connection limit from accept to close. One that sends
 //     nothing, or sends garbage, holds no other resource.
 //
 // # Rejected configurations
 //
-//   - A new cluster that listens beyond this machine without TLS or without client authentication,
-//     unless Config.AllowInsecure is set (validate_tls.go). A member that has served before is not
-//     rejected; it starts with a warning.
+//   - At every start: a client or peer listener on a network address without TLS, or a peer listener
+//     there that authenticates nobody, unless Config.AllowInsecure is set (exposure.go).
+//   - A new cluster that would refuse all of its network clients.
 //   - Unknown fields in the configuration file. Unknown ETCD_* and MUSTER_* variables only cause a
 //     warning.
 package server

@@ -36,6 +36,8 @@ type managedState struct {
 	saved    *savedSettings
 	given    memberURLs // the URLs that were set explicitly
 	warnings []string
+
+	inheritedCertAuth bool // see savedSettings.InheritedCertAuth
 }
 
 func (c *Config) addManagedFlags(fs *pflag.FlagSet) {
@@ -81,6 +83,9 @@ func (c *Config) Prepare() error {
 	saved, err := loadSettings(c.keyringDir())
 	if !hasKeyring && !hasData {
 		saved, err = nil, nil // the first start was interrupted before it took effect
+	}
+	if c.managed.inheritedCertAuth = saved != nil && saved.InheritedCertAuth; c.managed.inheritedCertAuth {
+		c.keepClientCertAuth()
 	}
 	byFlags := c.flagsSuffice(saved, hasKeyring)
 	if saved != nil && saved.Provisional && (byFlags || !hasData) {
@@ -241,8 +246,8 @@ func (c *Config) applySettings(saved *savedSettings) error {
 	if err := enroll.CheckName(enroll.Member, c.Name); err != nil {
 		return fmt.Errorf("--name: %w", err)
 	}
-	if !c.isSet("client-cert-auth") && !c.isSet("client-cert-optional") && !c.TLS.ClientOptional {
-		c.TLS.ClientAuth = c.TLS.ClientAuth || saved.ClientCertAuth
+	if saved.ClientCertAuth {
+		c.keepClientCertAuth()
 	}
 	if err := c.chooseURLs(saved); err != nil {
 		return err

@@ -15,10 +15,11 @@ import (
 // SaveRestored records the name and the peer URLs of a member that was just restored from the
 // snapshot of a cluster with CAs. It keeps any settings that the data directory already holds.
 func (c *Config) SaveRestored() error {
-	if old, _ := loadSettings(c.keyringDir()); old != nil && !old.Provisional {
+	old, _ := loadSettings(c.keyringDir())
+	if old != nil && !old.Provisional {
 		return nil
 	}
-	s := &savedSettings{Provisional: true}
+	s := &savedSettings{Provisional: true, InheritedCertAuth: old.requiresClientCert()}
 	if c.Name != Default().Name {
 		s.Name = c.Name
 	}

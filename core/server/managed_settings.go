@@ -40,6 +40,9 @@ type savedSettings struct {
 	ClientResolved bool `json:"client_resolved,omitempty"`
 	PeerResolved   bool `json:"peer_resolved,omitempty"`
 	ClientCertAuth bool `json:"client_cert_auth,omitempty"`
+	// InheritedCertAuth is set if the requirement came with the CA keys. It then also applies to a
+	// start that ignores the other provisional settings.
+	InheritedCertAuth bool `json:"inherited_cert_auth,omitempty"`
 	// Peers lists the peer URLs of the other members.
 	Peers []string `json:"peers,omitempty"`
 	// Founding is set from the first start with --init until just before the first client is
@@ -103,6 +106,7 @@ func (c *Config) saveSettings() error {
 		s = &savedSettings{Provisional: true}
 	}
 	s.Name, s.memberURLs, s.ClientCertAuth, s.Founding = c.Name, c.urls(), c.TLS.ClientAuth, c.managed.founding
+	s.InheritedCertAuth = c.managed.inheritedCertAuth && c.TLS.ClientAuth
 	return s.save(c.keyringDir())
 }
 

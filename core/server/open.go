@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/core/overload"
 	"github.com/musterhq/muster/internal/base/idleticker"
 	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/process/config"
 )
 
 // budgetBytes is the memory budget for large requests and responses. Together with garbage
@@ -48,10 +49,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 		return nil, err
 	}
 	if err := cfg.checkBootstrap(); err != nil {
-		if !cfg.AllowInsecure || !errors.Is(err, errNoClientAuth) {
-			return nil, err
-		}
-		cfg.Logger.Warn("bootstrapping a cluster that does not authenticate clients", "remedy", "--client-cert-auth or --initial-root-password-file")
+		return nil, config.Invalid(err)
 	}
 	if !cfg.FoundsNow() {
 		for _, err := range cfg.bootstrapErrors() {
@@ -65,6 +63,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	cfg.warnOfLostProfile()
 	cfg.warnOfRoot()
 	s := &Server{cfg: cfg, log: cfg.Logger, machine: newMachineName(), clientsServed: make(chan struct{}), ready: make(chan struct{}), failed: make(chan struct{})}
+	s.authKnown = make(chan struct{})
 	s.ctx, s.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	defer func() {
 		if err != nil {

@@ -43,7 +43,8 @@ const (
 // net/http. The mux terminates TLS, so both servers see plaintext.
 type portMux struct {
 	log        *slog.Logger
-	tls        *muxTLS // nil without TLS
+	tls        *muxTLS                 // nil without TLS
+	authState  func() access.AuthState // nil if remote clients need no login
 	turns      *access.Turnstile
 	ticker     *idleticker.Ticker
 	slots      chan struct{}   // semaphore with one slot per connection
@@ -180,7 +181,7 @@ func (m *portMux) route(c *clientConn, protos protocols) {
 	}
 	to := m.http
 	if isHTTP2 {
-		if !m.waitUntilServing() {
+		if !m.waitUntilServing() || m.mayRefuseWrongly(c.client) {
 			conn.Close()
 			return
 		}

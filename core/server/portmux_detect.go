@@ -43,7 +43,7 @@ func (m *portMux) detectProtocol(c *clientConn, protos protocols) (conn net.Conn
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), maxWait)
 		defer cancel()
-		c.client = m.turns.Conn(c, access.Client{})
+		c.client = m.turns.Conn(m.guard(c, access.Client{}))
 		return c.client, isHTTP2, c.awaitMemory(ctx)
 	}
 	t, enroller, err := m.tls.handshake(c, m.timeout)
@@ -68,6 +68,8 @@ func (m *portMux) detectProtocol(c *clientConn, protos protocols) (conn net.Conn
 		if conn, err = m.tls.clients.add(inner, c, client, state.VerifiedChains); err != nil {
 			return nil, false, err
 		}
+	} else {
+		conn, client = m.guard(conn, client)
 	}
 	c.client = m.turns.Conn(conn, client)
 	return c.client, isHTTP2, nil

@@ -40,6 +40,9 @@ func (s *Server) noteRefusal(path, user, from string, err error) {
 func (s *Server) newMux(in *ops.Instruments) *portMux {
 	m := newPortMux(s.log, maxConns(), s.listeners.client[0].Addr(), in.ClientRecvBytes, in.ClientSentBytes)
 	m.ticker = s.cfg.ticker
+	if !s.cfg.AllowInsecure {
+		m.authState = s.authState
+	}
 	if s.ids.client != nil {
 		m.tls = &muxTLS{
 			ctx: s.ctx, id: s.ids.client, clients: s.tlsClients, enrollment: s.enrollServer,

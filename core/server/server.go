@@ -42,8 +42,9 @@ type Server struct {
 	listeners     *listeners
 	ids           identities
 	certificates  certmetric.Collector
-	tlsClients    *tlsClients // nil unless the client port verifies certificates
-	tlsPeers      *tlsPeers   // nil unless the peer certificate is managed
+	tlsClients    *tlsClients   // nil unless the client port verifies certificates
+	tlsPeers      *tlsPeers     // nil unless the peer certificate is managed
+	authKnown     chan struct{} // closed once authState may read the node
 	issuer        *issuer.Issuer
 	machine       *machineName
 	accessControl *access.Authorizer

@@ -58,6 +58,7 @@ func (s *Server) admitClients() {
 		clients.node.Store(&s.node)
 		s.wg.Go(func() { clients.sweepClients(s.ctx) })
 	}
+	close(s.authKnown)
 	s.startup.clients.switchTo(s.router)
 	s.mux.admit(s.ready)
 	for i, lis := range s.listeners.client {

@@ -74,6 +74,7 @@ func (c *Config) Validate() error {
 		bad("initial-cluster-state", "%q is neither \"new\" nor \"existing\"", c.InitialClusterState)
 	}
 	errs = append(errs, c.validateTLS()...)
+	errs = append(errs, c.validateExposure()...)
 	errs = append(errs, c.validateCluster()...)
 	errs = append(errs, c.validateLimits()...)
 	errs = append(errs, c.logSettings().Validate())

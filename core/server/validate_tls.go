@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"net"
-	"net/url"
 	"slices"
 	"strings"
 
@@ -135,10 +133,6 @@ func (c *Config) bootstrapErrors() []error {
 			errs = append(errs, err)
 		}
 	}
-	if open := c.Exposed(); len(open) > 0 && !c.AllowInsecure {
-		errs = append(errs, fmt.Errorf("%s: anyone who can reach this address could read and write all data: use https with certificates "+
-			"('muster pki init' and 'muster pki issue' create them), listen on 127.0.0.1, or set --allow-insecure", strings.Join(open, " and ")))
-	}
 	return errs
 }
 
@@ -150,52 +144,4 @@ func (c *Config) hasData() bool {
 	where := Config{Name: c.Name, DataDir: c.DataDir}
 	where.applyDefaults()
 	return datadir.HasMember(vfs.OS(), where.DataDir)
-}
-
-// Exposed returns the non-loopback listeners that do not use TLS, each as "flag URL". It omits
-// metrics listeners, which reveal no stored data.
-func (c *Config) Exposed() (open []string) {
-	for _, l := range []struct {
-		flag string
-		urls []string
-	}{{"--listen-client-urls", c.ListenClientURLs}, {"--listen-client-http-urls", c.ListenClientHTTPURLs}, {"--listen-peer-urls", c.ListenPeerURLs}} {
-		for _, s := range l.urls {
-			if !isTLS(s) && !isLocalURL(s) {
-				open = append(open, l.flag+" "+s)
-			}
-		}
-	}
-	return open
-}
-
-var errNoClientAuth = errors.New("--client-cert-auth: a new cluster that is reachable over the network must authenticate its clients: set this flag with --trusted-ca-file, " +
-	"or set --initial-root-password-file, or set --allow-insecure")
-
-// checkBootstrap returns errNoClientAuth if a new cluster would accept unauthenticated clients from
-// the network. --allow-insecure turns that error into a warning. Existing clusters are not checked.
-// --client-cert-optional is enough, because it requires a certificate until authentication is
-// enabled.
-func (c *Config) checkBootstrap() error {
-	if !c.FoundsNow() {
-		return nil
-	}
-	if c.InitialRootPasswordFile != "" {
-		_, err := c.rootPassword()
-		return err
-	}
-	urls := slices.Concat(c.ListenClientURLs, c.ListenClientHTTPURLs)
-	if slices.ContainsFunc(urls, func(s string) bool { return !isLocalURL(s) && !(isTLS(s) && c.TLS.Verifies()) }) {
-		return errNoClientAuth
-	}
-	return nil
-}
-
-// isLocalURL reports whether a listen URL is reachable only from this machine.
-func isLocalURL(s string) bool {
-	u, err := url.Parse(s)
-	if err != nil || strings.HasPrefix(u.Scheme, "unix") || u.Hostname() == "localhost" {
-		return true
-	}
-	ip := net.ParseIP(u.Hostname())
-	return ip != nil && ip.IsLoopback()
 }

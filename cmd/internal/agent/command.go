@@ -49,11 +49,12 @@ shuts down. SIGHUP reloads the file. The members of a cluster run 'muster server
 	help.Group(cmd, "DNS", "dns-listen dns-forward dns-*")
 	help.Group(cmd, "Cache", "follow pin max-stale probe-suspects")
 	help.Group(cmd, "HTTP API", "http-listen default-user default-password-file cors host-whitelist")
-	help.Group(cmd, "Consul's API", "consul-listen consul-* allow-insecure default-user-networks")
+	help.Group(cmd, "Consul's API", "consul-listen consul-* default-user-networks")
 	help.Group(cmd, "etcd's API", "etcd-listen etcd-prefixes etcd-*")
 	help.Group(cmd, "Containers", "docker* kubernetes kubernetes-allow-ns")
 	help.Group(cmd, "TCP gateway", "gateway-listen gateway-*")
 	help.Group(cmd, "Credentials without enrollment", "cacert cert key user password-file")
+	help.Group(cmd, "Access from the network", allowInsecureFlag)
 	help.Group(cmd, "Logs and metrics", "metrics-listen log-level log-* enable-log-rotation")
 	cmd.AddCommand(statusCommand(), checksCommand(), drainCommand(), reloadCommand(), maintenanceCommand(), acceptClusterCommand(), validateCommand())
 	return cmd

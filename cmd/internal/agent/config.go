@@ -42,9 +42,11 @@ type settings struct {
 	node     string // the node name; set by the validation of registrarPart
 	// givenNode is the node name as it was configured, which may have capitals and dots.
 	givenNode string
-	callers   callerConfig
-	parts     []part
-	schema    *schema
+	// allowInsecure lifts the rule of core/access for the listeners on network addresses.
+	allowInsecure bool
+	callers       callerConfig
+	parts         []part
+	schema        *schema
 
 	// leaseTTL is the TTL of the registrar's lease, or 0 without a registrar.
 	leaseTTL time.Duration
@@ -78,6 +80,8 @@ func newConfig(parts ...part) *settings {
 	f.StringSliceVar(&c.access.Endpoints, "endpoints", nil, "members of the cluster, host:port or URL (default: those of the enrolled cluster, else "+registrar.DefaultEndpoint+")")
 	c.access.AddFlags(f)
 	c.access.Said = "--cacert, --cert and --key"
+	f.BoolVar(&c.allowInsecure, allowInsecureFlag, false, "let --consul-listen, --etcd-listen and --gateway-listen "+
+		"serve other hosts and containers without TLS, and also while the cluster has authentication disabled")
 	c.enroll.declare(f)
 	c.callers.declare(f)
 	c.schema.section("store", &c.store)

@@ -93,7 +93,8 @@ func (p *consulPart) start(ctx context.Context, a *agent) error {
 		Catalog: services, Registrar: a.registrar, Client: a.callers.Client,
 		MayRead: a.mayReadOrCopy, MayWrite: a.mayRegisterOrCopy, MaintenanceClient: a.maintenanceClient,
 		File: a.cfg.path("consul-services.json"), Hosts: a.cfg.callers.hosts, MaxStale: a.cfg.maxStale, Logger: a.log,
-		Identify: identify, NodeName: a.cfg.givenNode, Admit: p.remote.admitter(a.callers), Reload: a.reloadForCaller,
+		Identify: identify, NodeName: a.cfg.givenNode, Reload: a.reloadForCaller,
+		Admit: p.remote.admitter(a.callers, a.cfg.allowInsecure),
 		Revision: func(ctx context.Context) (int64, error) {
 			r, err := a.client.Get(ctx, registry.Prefix, sdk.WithCountOnly())
 			return r.Header.Revision, err

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/cmd/internal/agent/authcache"
+	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/identity/certclock"
@@ -26,10 +27,9 @@ import (
 
 // remoteAccess holds the rules for remote callers of the Consul port. See httpx.RemoteAddress.
 type remoteAccess struct {
-	tls           pki.Config
-	allowInsecure bool
-	networks      []string       // as given
-	defaultFor    []netip.Prefix // set by validate
+	tls        pki.Config
+	networks   []string       // as given
+	defaultFor []netip.Prefix // set by validate
 }
 
 func (r *remoteAccess) declare(f *pflag.FlagSet) {
@@ -37,8 +37,6 @@ func (r *remoteAccess) declare(f *pflag.FlagSet) {
 	f.StringVar(&r.tls.Key, "consul-key-file", "", "private key file for --consul-cert-file")
 	f.StringVar(&r.tls.CA, "consul-trusted-ca-file", "", "CA file; TLS clients of Consul's API must present a certificate signed by one of these CAs")
 	f.StringVar(&r.tls.CRL, "consul-client-crl-file", "", "revocation list for the certificates of clients of Consul's API")
-	f.BoolVar(&r.allowInsecure, "allow-insecure", false,
-		"let --consul-listen serve other hosts and containers without TLS, and also while the cluster has authentication disabled")
 	f.StringSliceVar(&r.networks, "default-user-networks", nil,
 		"networks, such as 172.17.0.0/16, whose requests to --consul-listen get --default-user, as those from loopback do")
 }
@@ -61,9 +59,9 @@ func (r *remoteAccess) validate(c *settings, listen []string) error {
 			fail("--consul-listen %q is not an address: use the form 127.0.0.1:PORT or unix:PATH", address)
 		case r.usesTLS(address) && !r.tls.Used():
 			fail("--consul-listen %q needs --consul-cert-file and --consul-key-file", address)
-		case isExposed(address) && !r.usesTLS(address) && !r.allowInsecure:
-			fail("--consul-listen %q is not a loopback address, so passwords and data would cross the network unencrypted: "+
-				"use https:// with --consul-cert-file and --consul-key-file, listen on 127.0.0.1, or set --allow-insecure", address)
+		default:
+			errs = append(errs, c.checkListener("consul-listen", address, r.usesTLS(address),
+				"use https:// with --consul-cert-file and --consul-key-file"))
 		}
 	}
 	r.defaultFor = nil
@@ -87,11 +85,6 @@ func parseNetwork(text string) (netip.Prefix, error) {
 		return ip.Unmap().Prefix(ip.Unmap().BitLen())
 	}
 	return netip.ParsePrefix(text)
-}
-
-// isExposed reports whether remote callers can reach an address of --consul-listen.
-func isExposed(address string) bool {
-	return checkLocal("consul-listen", strings.TrimPrefix(address, "https://")) != nil
 }
 
 // usesTLS reports whether an address of --consul-listen is served with TLS.
@@ -140,15 +133,14 @@ func (r *remoteAccess) report(a *agent, listen []string) {
 		if c := certificate(); c != nil && certclock.Now().After(c.NotAfter) {
 			s.addProblem(true, "the certificate of --consul-listen has expired: replace %s", r.tls.Cert)
 		}
-		if cluster := a.callers.Status(); cluster.Usable && !cluster.UsersOn && !r.allowInsecure && r.tls.CA == "" && slices.ContainsFunc(listen, isExposed) {
-			s.addProblem(false, "%s", noAuthentication)
+		if a.needsLogins(r.tls, listen) && a.isAuthDisabled() {
+			s.addProblem(false, "%v", errConsulAuthDisabled)
 		}
 		return s
 	})
 }
 
-const noAuthentication = "the Consul port refuses remote callers, because the cluster has authentication disabled: " +
-	"run 'muster ctl auth enable', or start the agent with --consul-trusted-ca-file or --allow-insecure"
+var errConsulAuthDisabled = access.AuthDisabled("the Consul port", "agent", "consul-trusted-ca-file")
 
 // getsDefaultUser reports whether the request acts as the default user if it has no credentials.
 // The probes of remote callers' checks never do, although they come from an agent's address.
@@ -159,18 +151,16 @@ func (r *remoteAccess) getsDefaultUser(q *http.Request) bool {
 
 // admitter returns the function for consul.Config.Admit. It decides for each request, because the
 // agent starts without waiting for the cluster, and authentication can be disabled at any time.
-func (r *remoteAccess) admitter(c *authcache.Callers) func(*http.Request) (bool, error) {
+func (r *remoteAccess) admitter(c *authcache.Callers, allowInsecure bool) func(*http.Request) (bool, error) {
 	return func(q *http.Request) (bool, error) {
 		ip, remote := httpx.RemoteAddress(q)
 		if !remote {
 			return false, nil
 		}
 		ctx := q.Context()
-		if certified := q.TLS != nil && len(q.TLS.VerifiedChains) > 0; !certified && !r.allowInsecure {
-			// An anonymous caller passes a check only if authentication is disabled.
-			if err := c.Check(ctx, &authcache.Caller{},
-				authcache.Question{Key: registry.Prefix}); !errors.Is(err, sdk.ErrUnauthenticated) {
-				return true, cmp.Or(err, httpx.Errorf(http.StatusForbidden, "Permission denied: %s", noAuthentication))
+		if certified := q.TLS != nil && len(q.TLS.VerifiedChains) > 0; !certified && !allowInsecure {
+			if enabled, err := c.AuthEnabled(ctx); !enabled {
+				return true, cmp.Or(err, httpx.Errorf(http.StatusForbidden, "Permission denied: %v", errConsulAuthDisabled))
 			}
 		}
 		// As in Consul, this route needs no credentials: containers poll it at startup. Its answer

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/cmd/internal/agent/etcdproxy"
 	"github.com/musterhq/muster/cmd/internal/agent/inspectproxy"
 	"github.com/musterhq/muster/cmd/internal/support/connect"
+	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/identity/certmetric"
@@ -31,7 +32,8 @@ type etcdPart struct {
 
 func (p *etcdPart) declare(s *schema) {
 	f := s.flags
-	f.StringSliceVar(&p.listen, "etcd-listen", nil, "addresses on which to serve etcd's v3 API (host:port or unix:PATH)")
+	f.StringSliceVar(&p.listen, "etcd-listen", nil, "addresses on which to serve etcd's v3 API: "+
+		"host:port or unix:PATH; an address other than loopback needs TLS and authentication, or --allow-insecure")
 	f.StringSliceVar(&p.prefixes, "etcd-prefixes", nil, "key prefixes to cache in memory and on disk, for serializable reads that work while the cluster is unreachable; the agent must be allowed to read them")
 	f.StringVar(&p.advertise, "etcd-advertise-client-url", "", "client URL to report in member lists, so that clients that sync their endpoints keep using the agent")
 	f.IntVar(&p.maxRequestBytes, "etcd-max-request-bytes", 2<<20, "maximum size of a request to the etcd endpoint, in bytes; the members' --max-request-bytes also applies")
@@ -71,9 +73,13 @@ func (p *etcdPart) validate(c *settings) error {
 			errs = append(errs, fmt.Errorf("--%s %q would accept clients without the certificate that --%strusted-ca-file requires: use https://", listen, address, prefix))
 		case slices.ContainsFunc(c.endpoints(), func(e string) bool { return sameSocket(bare, e) }):
 			errs = append(errs, fmt.Errorf("--%s %q is also in --endpoints, so the agent would call itself: set --endpoints to the members' addresses", listen, address))
-		case !p.asGRPCProxy && (c.access.Cert != "" || c.enroll.stored != nil) && p.tls.CA == "" && checkLocal(listen, bare) != nil:
+		case !p.asGRPCProxy && (c.access.Cert != "" || c.enroll.stored != nil) && p.tls.CA == "" && isExposed(address):
 			errs = append(errs, fmt.Errorf("--%s %q would let other hosts reach the cluster without a client certificate: "+
 				"use a loopback address, or add --%strusted-ca-file", listen, address, prefix))
+		default:
+			secure := p.tls.Used() && !strings.HasPrefix(address, "http://")
+			useTLS := fmt.Sprintf("use https:// with --%[1]scert-file and --%[1]skey-file", prefix)
+			errs = append(errs, c.checkListener(listen, address, secure, useTLS))
 		}
 	}
 	return errors.Join(errs...)
@@ -120,14 +126,27 @@ func (p *etcdPart) start(ctx context.Context, a *agent) error {
 	a.report(func() partStatus {
 		s := etcdStatus(proxy.Status(), a.cfg.maxStale)
 		p.checkTLS(&s)
+		if a.needsLogins(p.tls, p.listen) && a.isAuthDisabled() {
+			s.addProblem(false, "%v", access.ErrProxyAuthDisabled)
+		}
 		return s
 	})
+	if a.needsLogins(p.tls, p.listen) {
+		// Ask now, because the first remote caller may come during an outage.
+		a.spawn(ctx, func(ctx context.Context) error {
+			if enabled, err := a.callers.AuthEnabled(ctx); err == nil && !enabled {
+				a.log.Warn(access.ErrProxyAuthDisabled.Error())
+			}
+			return nil
+		})
+	}
 	flag, _ := p.flagNames()
 	for address, port := range p.ports(secure) {
 		l, err := a.listen(flag, address)
 		if err != nil {
 			return err
 		}
+		port.AllowInsecure = a.cfg.allowInsecure
 		a.serving = append(a.serving, func() { proxy.Serve(l, port) }) //nolint:contextcheck // Close ends it
 	}
 	if p.metricsAddr != "" {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,6 +16,8 @@ import (
 	"github.com/musterhq/muster/cmd/internal/agent/tcpproxy"
 	"github.com/musterhq/muster/cmd/internal/support/connect"
 	"github.com/musterhq/muster/cmd/internal/support/help"
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/process/config"
 	"github.com/musterhq/muster/registrar"
 )
 
@@ -40,22 +43,49 @@ func (p *gatewayPart) addFlags(f *pflag.FlagSet, prefix string) {
 	f.BoolVar(&p.insecure, prefix+"insecure-discovery", false, "also use members without TLS, from _etcd-client._tcp records")
 }
 
-func (p *gatewayPart) start(ctx context.Context, a *agent) error {
-	flag := "gateway-listen"
+// flag returns the name of the address flag.
+func (p *gatewayPart) flag() string {
 	if p.standalone {
-		flag = "listen-addr"
-	} else if p.listen == "" {
+		return "listen-addr"
+	}
+	return "gateway-listen"
+}
+
+func (p *gatewayPart) isEnabled() bool { return p.standalone || p.listen != "" }
+
+func (p *gatewayPart) validate(c *settings) error {
+	if !p.isEnabled() || p.domain != "" || c.enroll.stored != nil { // an identity works only over TLS
 		return nil
 	}
-	members, err := p.members(ctx, a.access().Endpoints)
+	return p.checkEndpoints(c, c.access.Endpoints)
+}
+
+// checkEndpoints returns an error if the gateway would offer a member without TLS to the network.
+func (p *gatewayPart) checkEndpoints(c *settings, endpoints []string) error {
+	isPlain := func(e string) bool {
+		// The agent's own TLS settings apply to an endpoint without a scheme.
+		return !strings.HasPrefix(e, "https://") && (strings.Contains(e, "://") || c.access.CA == "")
+	}
+	return c.checkListener(p.flag(), p.listen, !slices.ContainsFunc(endpoints, isPlain),
+		"use only https:// endpoints")
+}
+
+func (p *gatewayPart) start(ctx context.Context, a *agent) error {
+	if !p.isEnabled() {
+		return nil
+	}
+	members, err := p.members(ctx, a)
 	if err != nil {
 		return err
 	}
-	l, err := a.listen(flag, p.listen)
+	l, err := a.listen(p.flag(), p.listen)
 	if err != nil {
 		return err
 	}
 	proxy := &tcpproxy.Proxy{Endpoints: members, RetryDelay: p.retry, Logger: a.log}
+	if !a.cfg.allowInsecure {
+		proxy.IsRemote = access.IsRemote
+	}
 	if a.identity != nil && p.domain == "" {
 		proxy.Current = func() []string {
 			current, _ := hostPorts(a.access().Endpoints) // a member may also have a Unix socket
@@ -74,10 +104,14 @@ func (p *gatewayPart) start(ctx context.Context, a *agent) error {
 }
 
 // members returns the members' addresses in the form host:port.
-func (p *gatewayPart) members(ctx context.Context, endpoints []string) (members []string, err error) {
+func (p *gatewayPart) members(ctx context.Context, a *agent) (members []string, err error) {
+	endpoints := a.access().Endpoints
 	if p.domain != "" {
 		if endpoints, err = connect.Discover(ctx, p.domain, p.suffix, p.insecure, io.Discard); err != nil {
 			return nil, fmt.Errorf("--discovery-srv: %s has no records of members with TLS (--insecure-discovery accepts others): %w", p.domain, err)
+		}
+		if err := p.checkEndpoints(a.cfg, endpoints); err != nil {
+			return nil, config.Invalid(err)
 		}
 	}
 	return hostPorts(endpoints)
@@ -109,7 +143,9 @@ func GatewayCommand() *cobra.Command {
 		Short: "Run the TCP gateway",
 		Long: `Proxy TCP connections to the members in round-robin order, skipping unreachable members. TLS terminates at the members,
 so their certificates must be valid for the gateway's name. etcd's client and the SDK do not need a gateway, because
-they accept a list of members.`,
+they accept a list of members.
+
+On a network address, the gateway needs https:// endpoints, or --allow-insecure.`,
 		Example: `  muster gateway start --listen-addr 127.0.0.1:23790 \
     --endpoints a:2379,b:2379,c:2379`,
 		Args: cobra.NoArgs,
@@ -118,6 +154,9 @@ they accept a list of members.`,
 			if p.domain != "" { // --endpoints is unused and may be empty
 				c.access.Endpoints = []string{registrar.DefaultEndpoint}
 			}
+			if err := bindAllowInsecure(cmd.Flags()); err != nil {
+				return err
+			}
 			return runStandalone(cmd, c, false)
 		},
 	}
@@ -125,6 +164,7 @@ they accept a list of members.`,
 	f.StringVar(&p.listen, "listen-addr", "127.0.0.1:23790", "address to listen on for clients")
 	f.StringSliceVar(&c.access.Endpoints, "endpoints", []string{registrar.DefaultEndpoint}, "the members' client addresses")
 	p.addFlags(f, "")
+	c.addAllowInsecure(f)
 	c.log.AddFlags(f)
 	help.Group(start, "Logs", "log-level log-* enable-log-rotation")
 	cmd := &cobra.Command{Use: "gateway", Short: "Proxy TCP connections to the members, for clients that accept only one address"}

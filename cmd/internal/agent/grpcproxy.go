@@ -62,7 +62,7 @@ and that user's keep-alives share a stream. This is the --etcd-listen feature of
 		},
 	}
 	g.declare(start.Flags())
-	help.Group(start, "Clients", "listen-addr advertise-client-url host-whitelist max-send-bytes")
+	help.Group(start, "Clients", "listen-addr allow-insecure advertise-client-url host-whitelist max-send-bytes")
 	help.Group(start, "Members", "endpoints cacert cert key discovery-* insecure-*")
 	help.Group(start, "TLS for clients", "cert-file key-file trusted-ca-file client-crl-file auto-tls self-signed-* tls-* listen-cipher-suites")
 	help.Group(start, "Logs and metrics", "metrics-addr debug log-level log-* enable-log-rotation")
@@ -96,6 +96,7 @@ func (g *grpcProxy) declare(f *pflag.FlagSet) {
 	f.StringSliceVar(&p.tls.CipherSuites, "listen-cipher-suites", nil, "cipher suites for clients that use TLS 1.2")
 	f.StringVar(&p.tls.MinVersion, "tls-min-version", "TLS1.2", "minimum TLS version for clients")
 	f.StringVar(&p.tls.MaxVersion, "tls-max-version", "", "maximum TLS version for clients")
+	g.cfg.addAllowInsecure(f)
 	g.cfg.log.AddFlags(f)
 	f.BoolVar(&g.debug, "debug", false, "log at debug level")
 	for _, name := range slices.AppendSeq(slices.Clone(ignoredProxyFlags), maps.Keys(unsupportedProxyFlags)) {
@@ -111,6 +112,7 @@ func (g *grpcProxy) declare(f *pflag.FlagSet) {
 
 // The method complete applies those flags that do not map directly to a field of the configuration.
 func (g *grpcProxy) complete(cmd *cobra.Command) (err error) {
+	err = bindAllowInsecure(cmd.Flags())
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		if remedy := unsupportedProxyFlags[f.Name]; remedy != "" && f.Value.String() != f.DefValue {
 			err = errors.Join(err, fmt.Errorf("--%s is not supported: %s", f.Name, remedy))

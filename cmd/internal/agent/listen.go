@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"strings"
 
 	"github.com/musterhq/muster/core/access"
@@ -24,9 +23,7 @@ func splitAddress(address string) (network, rest string) {
 // checkLocal returns an error for each address that other hosts could reach.
 func checkLocal(flag string, addresses ...string) (err error) {
 	for _, address := range addresses {
-		network, rest := splitAddress(address)
-		host, _, _ := net.SplitHostPort(rest)
-		if ip, _ := netip.ParseAddr(host); network != "unix" && host != "localhost" && !ip.IsLoopback() {
+		if isExposed(address) {
 			err = errors.Join(err, fmt.Errorf("--%s %q is not a loopback address: use the form 127.0.0.1:PORT or unix:PATH", flag, address))
 		}
 	}

@@ -149,7 +149,8 @@ func buildCommand(argv []string) (root *cobra.Command, args []string) {
 	serve := server.Command()
 	addCommands(root, groupMain, serve, agent.Command(), registrarCommand(), demo.Command())
 	addCommands(root, "Operations:", backupCommand(), link.Command(), pkiCommand(), bench.Command())
-	addCommands(root, "Standalone servers:", agent.DNSCommand(), agent.GatewayCommand(), agent.GRPCProxyCommand())
+	gateway, proxy := agent.GatewayCommand(), agent.GRPCProxyCommand()
+	addCommands(root, "Standalone servers:", agent.DNSCommand(), gateway, proxy)
 	addCommands(root, "Migration:", server.Import(), agent.FromConsulCommand())
 	addCommands(root, groupUtilities, manCommand(), versionCommand())
 	root.SetCompletionCommandGroupID(groupUtilities)
@@ -163,6 +164,7 @@ func buildCommand(argv []string) (root *cobra.Command, args []string) {
 
 	if server.AsEtcd(argv[0]) {
 		args = etcdArgs(args)
+		agent.UseEtcdDefaults(gateway, proxy)
 	}
 	if len(args) > 0 && args[0] == serve.Name() {
 		args = append([]string{serve.Name()}, core.SingleDash(args[1:], serve.Flags())...)

@@ -57,8 +57,10 @@ func (g *guard) authorizeWith(ctx context.Context, a access.Access, lastKnown bo
 		remote = p.Addr
 	}
 	if !g.authorizer.NeedsCaller(a) {
-		if from, ok := remote.(origin); ok && from.Conn.NeedsLogin && a != access.Public && a != access.Requests {
-			return ctx, toStatus(access.ErrUnauthenticated)
+		from, _ := remote.(origin)
+		err := g.authorizer.AdmitWithoutCertificate(a, from.Conn, func() bool { return relayed.NeedsLogin(ctx) })
+		if err != nil {
+			return ctx, status.Error(codes.PermissionDenied, "muster: "+err.Error())
 		}
 		return ctx, nil
 	}

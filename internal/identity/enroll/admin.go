@@ -101,4 +101,6 @@ type Laggard struct {
 type Keyring struct {
 	Trust Trust    `json:"trust"`
 	Keys  [][]byte `json:"keys"`
+	// ClientCertAuth is set in an export whose member requires client certificates.
+	ClientCertAuth bool `json:"client_cert_auth,omitempty"`
 }

@@ -23,6 +23,15 @@ const NoToken = "anonymous"
 // Is reports whether an incoming call was relayed.
 func Is(ctx context.Context) bool { return len(metadata.ValueFromIncomingContext(ctx, Key)) > 0 }
 
+// NeedsLoginKey is the metadata key or HTTP header that marks the calls of a remote client without a
+// certificate. A member refuses them while authentication is disabled. Its value is ignored.
+const NeedsLoginKey = "muster-needs-login"
+
+// NeedsLogin reports whether an incoming call has the mark [NeedsLoginKey].
+func NeedsLogin(ctx context.Context) bool {
+	return len(metadata.ValueFromIncomingContext(ctx, NeedsLoginKey)) > 0
+}
+
 // DialOption returns an option that marks every unary call on a connection.
 func DialOption() grpc.DialOption {
 	return grpc.WithChainUnaryInterceptor(

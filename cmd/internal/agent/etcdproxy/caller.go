@@ -50,6 +50,7 @@ type caller struct {
 	// The certificate's common name; unverified and used only in an error message.
 	certificate string
 	needsLeader bool
+	needsLogin  bool     // see remote.go
 	metadata    []string // alternating keys and values
 	// history is the value of the metadata key historyid.Key. It is empty if the client does not
 	// send history IDs.
@@ -72,7 +73,7 @@ func (p *Proxy) callerOf(ctx context.Context) (c caller) {
 	c.history = first(historyid.Key)
 	if client, ok := peer.FromContext(ctx); ok {
 		from, _ := client.Addr.(clientAddr)
-		c.certificate = from.commonName
+		c.certificate, c.needsLogin = from.commonName, from.needsLogin || relaymark.NeedsLogin(ctx)
 		if c.token == "" && from.local {
 			c.token = p.cfg.Callers.LocalToken(func(name string) string { return first(strings.ToLower(name)) })
 		}
@@ -89,6 +90,9 @@ func (c caller) outgoing(ctx context.Context) context.Context {
 	md := metadata.Pairs(c.metadata...)
 	md.Set(rpctypes.TokenFieldNameGRPC, cmp.Or(c.token, noToken))
 	md.Set(relaymark.Key, "1")
+	if c.needsLogin {
+		md.Set(relaymark.NeedsLoginKey, "1")
+	}
 	if c.expectedHistory.Known() {
 		md.Set(historyid.Key, c.expectedHistory.String())
 	}

@@ -29,6 +29,8 @@ const (
 type Port struct {
 	Plain bool
 	TLS   *tls.Config
+	// AllowInsecure serves remote clients without a certificate while authentication is disabled.
+	AllowInsecure bool
 }
 
 // Serve serves gRPC and HTTP on a listener. It returns immediately; Close closes the listener.
@@ -87,9 +89,14 @@ func (p *Proxy) routeConn(conn net.Conn, port Port, calls, requests *handoff) {
 		pki.Drain(conn)
 		return
 	}
+	certified := c.addr.tls != nil && len(c.addr.tls.ConnectionState().VerifiedChains) > 0
+	c.addr.needsLogin = access.IsRemote(conn) && !certified && !port.AllowInsecure
 	to, client := requests, net.Conn(c)
+	if c.addr.needsLogin {
+		client = access.Guard(c, p.cfg.Callers.AuthState)
+	}
 	if first == http2 {
-		to, client = calls, grpcbudget.Wrap(c)
+		to, client = calls, grpcbudget.Wrap(client)
 	}
 	if to.put(ctx, client) == nil {
 		keep()
@@ -125,6 +132,7 @@ type clientAddr struct {
 	commonName string
 	tls        *tls.Conn // nil for plain text
 	local      bool      // the client is on this host, and has presented no certificate
+	needsLogin bool      // see remote.go
 }
 
 // handoff is a listener whose connections are supplied by calls to put.

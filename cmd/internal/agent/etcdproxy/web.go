@@ -36,6 +36,9 @@ type web struct {
 
 type clientKey struct{}
 
+// monitoringPaths are the routes of [Proxy.Monitoring], which need no credentials.
+var monitoringPaths = []string{"/version", "/health", "/metrics"}
+
 func openWeb(p *Proxy) (*web, error) {
 	inside := p.newHandoff(access.Part{Name: "gateway"})
 	p.wg.Go(func() { _ = p.grpc.Serve(inside) })
@@ -61,7 +64,7 @@ func openWeb(p *Proxy) (*web, error) {
 		return nil, err
 	}
 	g.Register(router)
-	for _, path := range []string{"/version", "/health", "/metrics"} {
+	for _, path := range monitoringPaths {
 		router.Handle(path, p.Monitoring())
 	}
 	if p.cfg.Inspect != nil {
@@ -82,6 +85,9 @@ func openWeb(p *Proxy) (*web, error) {
 			if from.tls != nil {
 				// The router checks the Host header only for requests without TLS.
 				q.TLS = new(from.tls.ConnectionState())
+			}
+			if from.needsLogin && !p.admitHTTP(w, q) {
+				return
 			}
 			if strings.HasSuffix(q.URL.Path, "/member/list") {
 				q.Header.Set("Grpc-Metadata-"+endpointKey, from.requestedURL(q))

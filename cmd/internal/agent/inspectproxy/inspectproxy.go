@@ -192,6 +192,9 @@ func (p *Proxy) send(ctx context.Context, endpoint string, security *tls.Config,
 		out.Header.Set("Authorization", "Bearer "+cmp.Or(c.Token, relayed.NoToken))
 		out.Header.Set(relayed.LocalKey, string(p.cfg.Local))
 	}
+	if q.Header.Get(relayed.NeedsLoginKey) != "" {
+		out.Header.Set(relayed.NeedsLoginKey, "1")
+	}
 	r, err := transport.RoundTrip(out)
 	if err != nil {
 		return nil, fmt.Errorf("the member serves gRPC but did not answer over HTTP, as happens if it sets --listen-client-http-urls: %w", err)

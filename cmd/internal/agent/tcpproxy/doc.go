@@ -3,7 +3,7 @@
 // at the members.
 //
 // An endpoint that leads back to the gateway, directly or through another gateway, is rejected at
-// startup.
+// startup. A remote client must use TLS, and reaches a member from a network address (remote.go).
 //
 // A [Proxy] uses one goroutine to accept and two for each connection. Serve waits for all of them.
 package tcpproxy

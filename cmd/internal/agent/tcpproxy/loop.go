@@ -29,6 +29,13 @@ const (
 	probeTimeout = time.Second
 )
 
+// A probe consists of probeStart, a marker that begins with markPrefix, the endpoint and probeEnd.
+const (
+	probeStart = "GET /health HTTP/1.1\r\nHost: localhost\r\nUser-Agent: "
+	markPrefix = "muster-gateway-"
+	probeEnd   = "\r\nConnection: close\r\n\r\n"
+)
+
 var errLoop = errors.New("leads back to this gateway: set --endpoints to the addresses of the cluster members")
 
 // loopDetector recognizes the probes that this gateway has sent.
@@ -39,7 +46,7 @@ type loopDetector struct {
 }
 
 func (c *loopDetector) marker() string {
-	c.once.Do(func() { c.mark = "muster-gateway-" + rand.Text() })
+	c.once.Do(func() { c.mark = markPrefix + rand.Text() })
 	return c.mark
 }
 
@@ -82,7 +89,7 @@ func (p *Proxy) leadsBack(ctx context.Context, endpoint string) bool {
 	}
 	_ = conn.SetDeadline(time.Now().Add(probeTimeout)) // if conn is closed, the write below fails
 	// Any reply will do. A member responds with its health, or with an error if it expects TLS.
-	if _, err := fmt.Fprintf(conn, "GET /health HTTP/1.1\r\nHost: localhost\r\nUser-Agent: %s/%s\r\nConnection: close\r\n\r\n", p.loops.marker(), endpoint); err != nil {
+	if _, err := io.WriteString(conn, probeStart+p.loops.marker()+"/"+endpoint+probeEnd); err != nil {
 		return false
 	}
 	_, _ = io.Copy(io.Discard, io.LimitReader(conn, 1<<16))

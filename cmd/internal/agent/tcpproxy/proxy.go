@@ -23,6 +23,8 @@ type Proxy struct {
 	Current    func() []string
 	RetryDelay time.Duration // how long an endpoint is tried last after it has failed
 	Logger     *slog.Logger
+	// IsRemote, if set, selects the clients that must use TLS and must not appear local to a member.
+	IsRemote func(net.Conn) bool
 
 	loops loopDetector
 
@@ -68,7 +70,18 @@ func (p *Proxy) forward(ctx context.Context, client net.Conn) {
 	if !ok {
 		return
 	}
-	member := p.dial(ctx)
+	remote := p.IsRemote != nil && p.IsRemote(client)
+	plain := remote && !startsTLS(first)
+	if plain && !isProbe(first) {
+		_, _ = io.WriteString(client, plainTextReply) // the client may have left
+		return
+	}
+	member := p.dial(ctx, func(endpoint string) (net.Conn, error) {
+		if remote {
+			return dialFromNetwork(ctx, endpoint, client.LocalAddr())
+		}
+		return dialTCP(ctx, endpoint, nil)
+	})
 	if member == nil {
 		p.Logger.Warn("no endpoint can be reached", "remote-addr", client.RemoteAddr().String(),
 			"endpoints", p.endpoints())
@@ -77,6 +90,10 @@ func (p *Proxy) forward(ctx context.Context, client net.Conn) {
 	defer member.Close()
 	defer context.AfterFunc(ctx, func() { member.Close() })()
 	if _, err := member.Write(first); err != nil {
+		return
+	}
+	if plain { // another gateway's probe, to which nothing may be added
+		relay(client, member)
 		return
 	}
 	var wg sync.WaitGroup
@@ -119,10 +136,9 @@ func relay(to, from net.Conn) {
 
 // dial connects to the next reachable endpoint, or returns nil. Endpoints that failed recently are
 // tried last.
-func (p *Proxy) dial(ctx context.Context) net.Conn {
-	d := net.Dialer{Timeout: dialTimeout}
+func (p *Proxy) dial(ctx context.Context, connect func(endpoint string) (net.Conn, error)) net.Conn {
 	for _, e := range p.dialOrder(time.Now()) {
-		conn, err := d.DialContext(ctx, "tcp", e)
+		conn, err := connect(e)
 		// Check for a loop on every connection, because an endpoint's name can start resolving to
 		// this host at any time.
 		if err == nil && isSelf(conn, p.listenAddr()) {

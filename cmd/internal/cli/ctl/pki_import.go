@@ -156,9 +156,18 @@ func (v *invocation) installKeys(dir string, ring enroll.Keyring) (err error) {
 		return lockError(dir, err)
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
+	// The requirement comes first, so that an interrupted import leaves no member that starts without it.
+	if ring.ClientCertAuth {
+		if err := server.InheritClientCertAuth(dir); err != nil {
+			return err
+		}
+	}
 	installed, err := keyring.Install(keyring.Dir(dir), ring)
 	if err != nil {
 		return err
+	}
+	if ring.ClientCertAuth && server.RequiresClientCert(dir) {
+		v.notef("Clients still need a certificate, unless you start the member with --client-cert-auth=false.\n")
 	}
 	if t := installed.Trust(); keyring.Compare(&t, &ring.Trust) == keyring.Later {
 		_, err = termescape.Fprintf(v.out, "%s already holds later CA keys of this cluster, which were kept\n", dir)

@@ -85,6 +85,7 @@ func (v *invocation) resetKeys(dir string, old *enroll.Trust, file string, to ag
 		return err
 	}
 	ring.Trust.Exported = certclock.Now().UnixNano()
+	ring.ClientCertAuth = server.RequiresClientCert(dir)
 	err = agefile.Create(file, to, func(w io.Writer) error {
 		return json.NewEncoder(w).Encode(keyExport{exportFormat, exportVersion, ring})
 	})

@@ -206,7 +206,7 @@ func applyEtcdDefaults(cfg *server.Config, flags *server.Flags) (warnings []stri
 	if open := cfg.Exposed(); len(open) > 0 && !cfg.AllowInsecure {
 		warnings = append(warnings, "listening without TLS, so anyone who can connect can read and write all data: "+strings.Join(open, ", "))
 	}
-	cfg.AllowInsecure = true
+	cfg.AllowInsecure, cfg.TolerateUnusedClientAuth = true, true
 	if !flags.Given("data-dir") {
 		cfg.DataDir = cfg.Name + ".etcd"
 	}

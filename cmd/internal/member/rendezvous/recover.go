@@ -205,6 +205,11 @@ func (m *meeting) complete(fresh string) error {
 		return fmt.Errorf("this member lacks the CA keys for %s: run %s",
 			fresh, termescape.Command("muster ctl pki import FILE --data-dir %s", termescape.ShellWord(fresh)))
 	}
+	if server.RequiresClientCert(m.cfg.DataDir) {
+		if err := server.InheritClientCertAuth(fresh); err != nil {
+			return err
+		}
+	}
 	_, err = keyring.Install(keyring.Dir(fresh), own.Export())
 	return err
 }

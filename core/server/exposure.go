@@ -1,0 +1,134 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/base/chanutil"
+)
+
+// This file applies the rule of core/access for network listeners to a member, however it starts.
+
+// validateExposure returns an error for each setting that would open the store to the network.
+func (c *Config) validateExposure() (errs []error) {
+	for _, l := range c.storeListeners() {
+		errs = append(errs, access.CheckListener(l.String(), isLocalURL(l.url), isTLS(l.url), c.AllowInsecure,
+			"use https with certificates ('muster pki init' and 'muster pki issue' create them)"))
+	}
+	// Users and roles do not apply to peers, each of which can read and write all data.
+	if !c.AllowInsecure && !c.PeerTLS.Demands() && c.JoinTokenFile == "" {
+		if i := slices.IndexFunc(c.ListenPeerURLs, func(u string) bool { return isTLS(u) && !isLocalURL(u) }); i >= 0 {
+			errs = append(errs, fmt.Errorf("--listen-peer-urls %s would accept anyone as a member: "+
+				"set --peer-trusted-ca-file or --join-token-file on all members, or set --allow-insecure",
+				c.ListenPeerURLs[i]))
+		}
+	}
+	if clients := c.tlsSides()[0]; c.TLS.ClientAuth && len(clients.secure) == 0 && !c.TolerateUnusedClientAuth {
+		errs = append(errs, fmt.Errorf("--client-cert-auth: no client is asked for a certificate on %s: "+
+			"change the URL to https://, or set --client-cert-auth=false", strings.Join(clients.plain, " and ")))
+	}
+	return errs
+}
+
+// A storeListener is a listen URL that leads to the store. Metrics listeners do not.
+type storeListener struct{ flag, url string }
+
+func (l storeListener) String() string { return l.flag + " " + l.url }
+
+func (c *Config) storeListeners() (list []storeListener) {
+	add := func(flag string, urls []string) {
+		for _, u := range urls {
+			list = append(list, storeListener{flag, u})
+		}
+	}
+	add("--listen-client-urls", c.ListenClientURLs)
+	add("--listen-client-http-urls", c.ListenClientHTTPURLs)
+	add("--listen-peer-urls", c.ListenPeerURLs)
+	return list
+}
+
+// Exposed returns the non-loopback listeners that do not use TLS, each as "flag URL". It omits
+// metrics listeners, which reveal no stored data.
+func (c *Config) Exposed() (open []string) {
+	for _, l := range c.storeListeners() {
+		if !isTLS(l.url) && !isLocalURL(l.url) {
+			open = append(open, l.String())
+		}
+	}
+	return open
+}
+
+// admitsStrangers reports whether a client without a certificate can connect from the network.
+func (c *Config) admitsStrangers() bool {
+	return slices.ContainsFunc(slices.Concat(c.ListenClientURLs, c.ListenClientHTTPURLs), func(u string) bool {
+		return !isLocalURL(u) && !(isTLS(u) && c.TLS.Verifies())
+	})
+}
+
+var errNoClientAuth = errors.New("--client-cert-auth: a new cluster that is reachable over the network must " +
+	"authenticate its clients: set this flag with --trusted-ca-file, or set --initial-root-password-file, " +
+	"or set --allow-insecure")
+
+// checkBootstrap returns errNoClientAuth if a new cluster would have to refuse all of its network
+// clients. Any other member learns only from its data whether authentication is enabled.
+func (c *Config) checkBootstrap() error {
+	if !c.FoundsNow() {
+		return nil
+	}
+	if c.InitialRootPasswordFile != "" {
+		_, err := c.rootPassword()
+		return err
+	}
+	if c.admitsStrangers() && !c.AllowInsecure {
+		return errNoClientAuth
+	}
+	return nil
+}
+
+// isLocalURL reports whether a listen URL is reachable only from this machine.
+func isLocalURL(s string) bool {
+	u, err := url.Parse(s)
+	return err != nil || strings.HasPrefix(u.Scheme, "unix") || access.IsLocalHost(u.Hostname())
+}
+
+// authState is unknown until the member serves clients.
+func (s *Server) authState() access.AuthState {
+	if !chanutil.IsClosed(s.authKnown) {
+		return access.AuthState{}
+	}
+	users := s.node.View().Auth
+	return access.AuthState{Known: true, Enabled: users.Enabled, Revision: users.Revision}
+}
+
+// reportStrangers tells the operator of a ready member how it treats network clients without a
+// certificate, if authentication is disabled.
+func (s *Server) reportStrangers() {
+	switch {
+	case s.authState().Enabled || !s.cfg.admitsStrangers():
+	case s.cfg.AllowInsecure:
+		s.log.Warn("this member does not authenticate clients, so anyone who can connect can read and write all data")
+	default:
+		s.log.Warn(access.ErrAuthDisabled.Error())
+	}
+}
+
+// guard marks a remote client without a certificate as one that needs a login. The client's address
+// decides, and not the listener's, because a gateway brings remote clients to loopback listeners.
+func (m *portMux) guard(conn net.Conn, client access.Client) (net.Conn, access.Client) {
+	if m.authState == nil || !access.IsRemote(conn) {
+		return conn, client
+	}
+	client.NeedsLogin = true
+	return access.Guard(conn, m.authState), client
+}
+
+// mayRefuseWrongly reports whether a client would be refused by a member that may only have to catch
+// up to find authentication enabled. Such a client is disconnected, so that it tries another member.
+func (m *portMux) mayRefuseWrongly(c *access.Conn) bool {
+	return m.authState != nil && c.NeedsLogin && !chanutil.IsClosed(m.ready) && !m.authState().Enabled
+}

@@ -111,9 +111,6 @@ func TestExistingMemberStartsDespiteBootstrapErrors(t *testing.T) {
 		change func(*Config)
 		says   string
 	}{
-		"without TLS": {func(c *Config) {
-			c.ListenClientURLs, c.AdvertiseClientURLs = []string{"http://0.0.0.0:0"}, []string{"http://127.0.0.1:0"}
-		}, "--allow-insecure"},
 		"a certificate without a key":   {func(c *Config) { c.TLS.Cert = "/nowhere.crt" }, "--key-file"},
 		"an authority that isn't there": {func(c *Config) { c.PeerTLS.ClientAuth = true }, "--peer-trusted-ca-file"},
 		"unreadable certificates":       {func(c *Config) { c.PeerTLS.Cert, c.PeerTLS.Key = "/nowhere.crt", "/nowhere.key" }, "/nowhere.crt"},
@@ -193,7 +190,7 @@ func TestInsecureBootstrapWarns(t *testing.T) {
 		t.Fatalf("without --allow-insecure: %v", err)
 	}
 	cfg.AllowInsecure = true
-	open(t, cfg)
+	openReady(t, cfg)
 	if !log.has("does not authenticate clients") {
 		t.Error("no warning")
 	}

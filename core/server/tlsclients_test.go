@@ -158,7 +158,7 @@ func TestWaitingRequestWithoutCertificateIsRefused(t *testing.T) {
 		return ours
 	}
 	web := connect(s.mux.http)
-	requireText(t, "HTTP", (&rawClient{web, bufio.NewReader(web)}).put(""), "user name is empty")
+	requireText(t, "HTTP", (&rawClient{web, bufio.NewReader(web)}).put(""), "authentication disabled")
 
 	conn, err := grpc.NewClient("passthrough:///pipe", grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return connect(s.mux.grpc), nil }))
@@ -167,7 +167,7 @@ func TestWaitingRequestWithoutCertificateIsRefused(t *testing.T) {
 	}
 	defer conn.Close()
 	_, err = pb.NewKVClient(conn).Put(t.Context(), &pb.PutRequest{Key: []byte("x")})
-	requireText(t, "gRPC", fmt.Sprint(err), "user name is empty")
+	requireText(t, "gRPC", fmt.Sprint(err), "authentication disabled")
 }
 
 type closeRecorder struct {

@@ -82,7 +82,7 @@ muster ctl get /theirs 2>&1 | grep -q 'permission denied' && echo anne may not r
 . ./role
 cp -r pki/h1 work/hosts/h1/home
 # Any server on port 8080 passes the service's check.
-exec_on h1 'muster gateway start --listen-addr 0.0.0.0:8080 --endpoints 10.0.0.1:2379' > web.log 2>&1 &
+exec_on h1 'muster gateway start --listen-addr 0.0.0.0:8080 --endpoints https://10.0.0.1:2379' > web.log 2>&1 &
 for n in $(seq 400); do (: > /dev/tcp/10.0.0.11/8080) 2> /dev/null && break; sleep 0.1; done
 exec_on h1 "$(cat agent)" > h1.log 2>&1 &
 for n in $(seq 400); do muster ctl --user root service list 2> /dev/null | grep 'web, 1' && break; sleep 0.1; done

@@ -212,11 +212,7 @@ func TestExposedInsecureMemberDoesNotStart(t *testing.T) {
 	if !strings.Contains(m.Log(), "listening without TLS") {
 		t.Error("no warning was logged")
 	}
-	// An existing member restarts even with settings that a new cluster would reject.
+	// Its data does not excuse a member under its own name.
 	m.Stop(t)
-	m.Process = start(t, m.Output, "", nil, muster, flags(m)...)
-	m.AwaitReady(t)
-	if !strings.Contains(m.Log(), "these settings would be rejected for a new cluster") {
-		t.Error("the member restarted without a warning")
-	}
+	runProgram(t, nil, "", muster, flags(m)...).says(t, 2, "--allow-insecure")
 }

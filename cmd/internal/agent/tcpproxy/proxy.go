@@ -76,12 +76,11 @@ func (p *Proxy) forward(ctx context.Context, client net.Conn) {
 		_, _ = io.WriteString(client, plainTextReply) // the client may have left
 		return
 	}
-	member := p.dial(ctx, func(endpoint string) (net.Conn, error) {
-		if remote {
-			return dialFromNetwork(ctx, endpoint, client.LocalAddr())
-		}
-		return dialTCP(ctx, endpoint, nil)
-	})
+	var called net.Addr
+	if remote {
+		called = client.LocalAddr()
+	}
+	member := p.dial(ctx, called)
 	if member == nil {
 		p.Logger.Warn("no endpoint can be reached", "remote-addr", client.RemoteAddr().String(),
 			"endpoints", p.endpoints())
@@ -135,10 +134,10 @@ func relay(to, from net.Conn) {
 }
 
 // dial connects to the next reachable endpoint, or returns nil. Endpoints that failed recently are
-// tried last.
-func (p *Proxy) dial(ctx context.Context, connect func(endpoint string) (net.Conn, error)) net.Conn {
+// tried last. See dialEndpoint for called.
+func (p *Proxy) dial(ctx context.Context, called net.Addr) net.Conn {
 	for _, e := range p.dialOrder(time.Now()) {
-		conn, err := connect(e)
+		conn, err := dialEndpoint(ctx, e, called)
 		// Check for a loop on every connection, because an endpoint's name can start resolving to
 		// this host at any time.
 		if err == nil && isSelf(conn, p.listenAddr()) {

@@ -121,7 +121,7 @@ func TestAGatewayDoesNotLeadToItself(t *testing.T) {
 		if err := p.Check(t.Context()); !errors.Is(err, errLoop) {
 			t.Errorf("%s: %v", ip, err)
 		}
-		if c := p.dial(t.Context()); c != nil {
+		if c := p.dial(t.Context(), nil); c != nil {
 			c.Close()
 			t.Errorf("the proxy connected to itself at %s", ip)
 		}

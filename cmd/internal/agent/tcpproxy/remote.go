@@ -28,11 +28,11 @@ func isProbe(first []byte) bool {
 	return begins && ends && !bytes.ContainsAny(rest, "\r\n")
 }
 
-// dialFromNetwork connects to an endpoint from a network address. If the system would choose a
-// loopback address, it prefers called, the address that the client has connected to.
-func dialFromNetwork(ctx context.Context, endpoint string, called net.Addr) (net.Conn, error) {
+// dialEndpoint connects to an endpoint. called is the address that a remote client has connected to,
+// and nil for other clients. A remote client's connection never has a loopback address as its source.
+func dialEndpoint(ctx context.Context, endpoint string, called net.Addr) (net.Conn, error) {
 	conn, err := dialTCP(ctx, endpoint, nil)
-	if err != nil || !conn.LocalAddr().(*net.TCPAddr).IP.IsLoopback() {
+	if err != nil || called == nil || !conn.LocalAddr().(*net.TCPAddr).IP.IsLoopback() {
 		return conn, err
 	}
 	to := conn.RemoteAddr().(*net.TCPAddr)

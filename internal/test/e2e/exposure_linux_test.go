@@ -1,0 +1,401 @@
+package e2e
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/program"
+)
+
+// An exposureSite runs programs in a network namespace, where 192.0.2.1 is a network address. Its
+// member always listens on localMember, and the listener under test on exposedPort.
+type exposureSite struct {
+	*testing.T
+	dir string
+	pki cluster.PKI
+}
+
+const (
+	localMember = "127.0.0.1:2379"
+	exposedPort = "192.0.2.1:4000"
+	// The member's arguments end in its client URLs, so that a test can add one.
+	exposedMember = "server --name m1 --data-dir $DIR/data --dns-listen= --unsafe-no-fsync --bcrypt-cost 4 $TLS " +
+		"--heartbeat-interval 20 --election-timeout 500 --advertise-client-urls https://" + localMember +
+		" --listen-client-urls http://" + localMember + ",https://" + localMember
+	exposedAgent   = "agent --data-dir $DIR/agent --node-name h1 --dns-listen= "
+	exposedPeer    = " --initial-advertise-peer-urls http://127.0.0.1:2380 --listen-peer-urls "
+	agentTLS       = " --etcd-cert-file $CERT --etcd-key-file $KEY"
+	disabledReason = "authentication disabled"
+)
+
+func withExposureSite(t *testing.T, test func(exposureSite)) {
+	t.Parallel()
+	cluster.WithNetwork(t, "", func(*cluster.Production) {
+		runProgram(t, nil, "", "ip", "address", "add", "192.0.2.1/32", "dev", "lo").says(t, 0)
+		test(exposureSite{t, t.TempDir(), cluster.NewPKI(t, "m1")})
+	})
+}
+
+func (s exposureSite) args(line string) []string {
+	cert, key := s.pki.Path("m1", "server.crt"), s.pki.Path("m1", "server.key")
+	return strings.Fields(strings.NewReplacer(
+		"$DIR", s.dir, "$TLS", "--cert-file "+cert+" --key-file "+key, "$CERT", cert, "$KEY", key,
+	).Replace(line))
+}
+
+func (s exposureSite) run(line string) result {
+	s.Helper()
+	return runProgram(s.T, []string{"HOME=" + s.dir}, "", muster, s.args(line)...)
+}
+
+func (s exposureSite) ok(lines ...string) {
+	s.Helper()
+	for _, line := range lines {
+		s.run(line).says(s.T, 0)
+	}
+}
+
+// serve starts a program, and waits until it is ready. The line may begin with one variable.
+func (s exposureSite) serve(line string) *process {
+	s.Helper()
+	path, args, env := muster, s.args(line), []string{"HOME=" + s.dir}
+	if strings.Contains(args[0], "=") {
+		env, args = append(env, args[0]), args[1:]
+	}
+	if args[0] == "etcd" {
+		path, args = filepath.Join(s.TempDir(), "etcd"), args[1:]
+		if err := os.Symlink(muster, path); err != nil {
+			s.Fatal(err)
+		}
+	}
+	p := start(s.T, program.NewOutput(), s.dir, env, path, args...)
+	ready := map[string]string{"server": cluster.ReadyLine, "gateway": "ready to proxy"}[args[0]]
+	if ready == "" {
+		ready = "agent is ready"
+	}
+	p.Await(s.T, waitTimeout, ready)
+	return p
+}
+
+// seed runs a member on loopback until it has stored the key a.
+func (s exposureSite) seed(then ...string) {
+	s.Helper()
+	defer s.serve(exposedMember).Terminate(s.T, waitTimeout)
+	s.ok(append([]string{"ctl put a secret"}, then...)...)
+}
+
+// files describes the member's data directory.
+func (s exposureSite) files() (list string) {
+	_ = filepath.Walk(filepath.Join(s.dir, "data"), func(path string, f fs.FileInfo, err error) error {
+		if err == nil {
+			list += fmt.Sprintln(path, f.Size(), f.ModTime())
+		}
+		return nil
+	})
+	return list
+}
+
+var anyCertificate = &tls.Config{InsecureSkipVerify: true}
+
+func (s exposureSite) dial(scheme string) *grpc.ClientConn {
+	security := insecure.NewCredentials()
+	if scheme == "https" {
+		security = credentials.NewTLS(anyCertificate)
+	}
+	conn := must[*grpc.ClientConn](s.T)(grpc.NewClient(exposedPort, grpc.WithTransportCredentials(security)))
+	s.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+// watchKey returns a stream that the server has accepted.
+func watchKey(ctx context.Context, conn *grpc.ClientConn) (pb.Watch_WatchClient, error) {
+	w, err := pb.NewWatchClient(conn).Watch(ctx)
+	if err != nil {
+		return nil, err
+	}
+	create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("a")}}
+	_ = w.Send(&pb.WatchRequest{RequestUnion: create}) // Recv reports the error
+	r, err := w.Recv()
+	if err == nil && r.Canceled {
+		err = fmt.Errorf("canceled: %s", r.CancelReason)
+	}
+	return w, err
+}
+
+// request returns an error with the response's body, unless the request was served.
+func (s exposureSite) request(method, url, body string, header ...string) error {
+	q := must[*http.Request](s.T)(http.NewRequestWithContext(within(s.T, waitTimeout), method, url, strings.NewReader(body)))
+	for i := 0; i < len(header); i += 2 {
+		q.Header.Set(header[i], header[i+1])
+	}
+	r, err := (&http.Transport{TLSClientConfig: anyCertificate, DisableKeepAlives: true}).RoundTrip(q)
+	if err != nil {
+		return err
+	}
+	defer r.Body.Close()
+	if r.StatusCode < http.StatusBadRequest {
+		return nil
+	}
+	text, _ := io.ReadAll(r.Body)
+	return fmt.Errorf("%s: %s", r.Status, text)
+}
+
+// anonymousReads reads from exposedPort through each API, and returns the results by API.
+func (s exposureSite) anonymousReads(scheme string, withGRPC bool) map[string]error {
+	base := scheme + "://" + exposedPort
+	results := map[string]error{
+		"JSON":        s.request("POST", base+"/v3/kv/range", `{"key":"YQ=="}`),
+		"JSON alias":  s.request("POST", base+"/v3beta/kv/range", `{"key":"YQ=="}`),
+		"bogus token": s.request("POST", base+"/v3/kv/range", `{"key":"YQ=="}`, "Authorization", "x"),
+		"v2":          s.request("GET", base+"/v2/keys/", ""),
+		"services":    s.request("GET", base+"/v1/services", ""),
+		"inspect":     s.request("GET", base+"/v1/inspect/problems", ""),
+		"WebSocket": s.request("GET", base+"/v3/watch", "", "Connection", "Upgrade", "Upgrade", "websocket",
+			"Sec-WebSocket-Version", "13", "Sec-WebSocket-Key", "AAAAAAAAAAAAAAAAAAAAAA=="),
+	}
+	if withGRPC {
+		conn, ctx := s.dial(scheme), within(s.T, waitTimeout)
+		defer conn.Close()
+		_, results["gRPC"] = pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("a"), Serializable: true})
+		_, results["watch"] = watchKey(ctx, conn)
+	}
+	return results
+}
+
+// wantRefusals requires each anonymous read to be refused with both remedies.
+func (s exposureSite) wantRefusals(what string, withGRPC bool) {
+	s.Helper()
+	for api, err := range s.anonymousReads("https", withGRPC) {
+		for _, want := range []string{disabledReason, "auth enable", "--allow-insecure"} {
+			if !strings.Contains(fmt.Sprint(err), want) {
+				s.Errorf("%s, %s: got %v, want %q", what, api, err, want)
+			}
+		}
+	}
+}
+
+// The listeners that serve TLS on exposedPort, in front of the member on loopback.
+var secureProxies = []string{
+	exposedAgent + "--etcd-prefixes a --etcd-listen " + exposedPort + agentTLS,
+	exposedAgent + "--endpoints https://" + localMember + " --cacert $DIR/ca.crt --gateway-listen " + exposedPort,
+	"grpc-proxy start --auto-tls --listen-addr :4000",
+	"gateway start --endpoints https://" + localMember + " --listen-addr 0.0.0.0:4000",
+}
+
+func TestNoStartServesAnAnonymousNetworkClient(t *testing.T) {
+	const founding = " --name m1 --data-dir $DIR/data --initial-advertise-peer-urls http://127.0.0.1:2380"
+	const other = "server --name m0 --data-dir $DIR/m0 --dns-listen= --unsafe-no-fsync " +
+		"--listen-client-urls http://127.0.0.1:3379 --listen-peer-urls http://127.0.0.1:3380"
+	// Each way prepares the data directory, and returns further flags for the member.
+	ways := map[string]func(exposureSite) string{
+		"new":       func(exposureSite) string { return "" },
+		"restarted": func(s exposureSite) string { s.seed(); return "" },
+		"forced":    func(s exposureSite) string { s.seed(); return " --force-new-cluster" },
+		"joined": func(s exposureSite) string {
+			s.serve(other)
+			return " --join http://127.0.0.1:3380"
+		},
+		"restored": func(s exposureSite) string {
+			s.seed("ctl snapshot save $DIR/copy.db")
+			if err := os.RemoveAll(filepath.Join(s.dir, "data")); err != nil {
+				s.Fatal(err)
+			}
+			s.ok("ctl snapshot restore $DIR/copy.db" + founding)
+			return ""
+		},
+		"imported": func(s exposureSite) string {
+			s.ok("import " + unpackEtcd(s.T, "testdata/etcd/killed-3.5.36.tar.bz2") + founding)
+			defer s.serve(exposedMember).Terminate(s.T, waitTimeout)
+			s.ok("ctl --user root:secret auth disable")
+			return ""
+		},
+		"recovered": func(s exposureSite) string {
+			s.seed("ctl member add m2 --learner --peer-urls http://127.0.0.1:4380")
+			s.ok("ctl cluster recover --data-dir $DIR/data")
+			return ""
+		},
+	}
+	withExposureSite(t, func(site exposureSite) {
+		for way, prepare := range ways {
+			site.Run(way, func(t *testing.T) {
+				s := site.sub(t)
+				flags := prepare(s)
+				s.checkRefusedStarts(flags, way == "new")
+				if way != "new" {
+					for _, l := range []string{",https://", ",https://0.0.0.0:4001 --listen-client-http-urls https://"} {
+						member := s.serve(exposedMember + l + exposedPort + flags)
+						s.wantRefusals(l, l == ",https://")
+						if err := s.request("GET", "https://"+exposedPort+"/health", ""); err != nil {
+							s.Errorf("the health check: %v", err)
+						}
+						member.Terminate(t, waitTimeout)
+					}
+				}
+				s.serve(exposedMember + flags)
+				s.ok("ctl put a secret")
+				for _, line := range secureProxies {
+					proxy := s.serve(line)
+					s.wantRefusals(line, true)
+					proxy.Terminate(t, waitTimeout)
+				}
+			})
+		}
+	})
+}
+
+// sub returns a site with an empty directory for a subtest.
+func (s exposureSite) sub(t *testing.T) exposureSite {
+	s.T, s.dir = t, t.TempDir()
+	if err := os.Symlink(s.pki.Path("ca.crt"), filepath.Join(s.dir, "ca.crt")); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// checkRefusedStarts tries the settings that must not start, and requires the data to be unchanged.
+func (s exposureSite) checkRefusedStarts(flags string, isNew bool) {
+	const both = "https|--allow-insecure"
+	starts := map[string]string{
+		exposedMember + ",http://" + exposedPort + flags:                             both,
+		exposedMember + ",http://[::]:4000" + flags:                                  both,
+		exposedMember + " --listen-client-http-urls http://" + exposedPort + flags:   both,
+		exposedMember + exposedPeer + "http://0.0.0.0:2380" + flags:                  both,
+		exposedMember + exposedPeer + "https://0.0.0.0:2380 --peer-auto-tls" + flags: "--join-token-file|--allow-insecure",
+		"server --name m1 --data-dir $DIR/data $TLS --trusted-ca-file $DIR/ca.crt --client-cert-auth --allow-insecure" +
+			flags: "https|--client-cert-auth=false",
+		exposedAgent + "--etcd-listen " + exposedPort:                                   both,
+		exposedAgent + "--etcd-listen http://muster.test:4000" + agentTLS:               both,
+		exposedAgent + "--gateway-listen " + exposedPort:                                both,
+		"grpc-proxy start --listen-addr [::]:4000":                                      both,
+		"gateway start --listen-addr :4000 --endpoints https://127.0.0.1:1,127.0.0.1:2": both,
+	}
+	if isNew {
+		starts[exposedMember+",https://"+exposedPort] = "--initial-root-password-file|--allow-insecure"
+	}
+	before := s.files()
+	for line, want := range starts {
+		code := 78 // prevents the packaged units from restarting
+		if strings.Contains(line, " start ") {
+			code = 1
+		}
+		env := []string{"HOME=" + s.dir, "NOTIFY_SOCKET=" + filepath.Join(s.dir, "notify")}
+		runProgram(s.T, env, "", muster, s.args(line)...).says(s.T, code, strings.Split(want, "|")...)
+	}
+	if after := s.files(); after != before {
+		s.Errorf("a refused start changed the data from\n%sto\n%s", before, after)
+	}
+}
+
+func TestDisablingAuthenticationEndsNetworkAccessAtOnce(t *testing.T) {
+	withExposureSite(t, func(site exposureSite) {
+		for i, line := range append([]string{exposedMember + ",https://" + exposedPort}, secureProxies...) {
+			site.Run(fmt.Sprint(i), func(t *testing.T) {
+				s := site.sub(t)
+				s.seed("ctl user add root:secret")
+				if i > 0 {
+					s.serve(exposedMember)
+				}
+				s.serve(line)
+				s.ok("ctl auth enable")
+
+				conn, ctx := s.dial("https"), within(t, waitTimeout)
+				login, err := pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "secret"})
+				if err != nil {
+					t.Fatalf("%s: %v", line, err)
+				}
+				w, err := watchKey(metadata.AppendToOutgoingContext(ctx, "token", login.Token), conn)
+				if err != nil {
+					t.Fatalf("%s does not serve a client with a password: %v", line, err)
+				}
+
+				s.ok("ctl --user root:secret auth disable")
+				for api, err := range s.anonymousReads("https", true) {
+					if err == nil {
+						t.Errorf("%s serves %s after 'auth disable'", line, api)
+					}
+				}
+				eventually(t, "the refusal", func() bool {
+					return strings.Contains(fmt.Sprint(s.anonymousReads("https", true)["v2"]), disabledReason)
+				})
+				s.ok("ctl put a later")
+				if r, err := w.Recv(); err == nil && len(r.Events) > 0 {
+					t.Errorf("%s: an open watch received %v", line, r)
+				}
+			})
+		}
+	})
+}
+
+func TestAllowInsecureAndTheNameEtcdServeTheNetwork(t *testing.T) {
+	withExposureSite(t, func(s exposureSite) {
+		s.seed()
+		check := func(lines ...string) {
+			for _, line := range lines {
+				p := s.serve(line)
+				for _, api := range []string{"gRPC", "JSON"} {
+					if err := s.anonymousReads("http", true)[api]; err != nil {
+						s.Errorf("%s, %s: %v", line, api, err)
+					}
+				}
+				p.Terminate(s.T, waitTimeout)
+			}
+		}
+		check(exposedMember+",http://"+exposedPort+" --allow-insecure",
+			"etcd server --name m1 --data-dir $DIR/data --dns-listen= --client-cert-auth "+
+				"--listen-client-urls http://"+exposedPort)
+		s.serve(exposedMember)
+		const listen = " start --listen-addr " + exposedPort
+		check(exposedAgent+"--allow-insecure --etcd-listen "+exposedPort,
+			exposedAgent+"--allow-insecure --gateway-listen "+exposedPort)
+		for _, command := range []string{"gateway" + listen, "grpc-proxy" + listen} {
+			check(command+" --allow-insecure", "MUSTER_ALLOW_INSECURE=true "+command, "etcd "+command)
+		}
+
+		// The scheme of its endpoints does not make a gateway pass plain text on.
+		s.serve("gateway" + listen + " --endpoints https://" + localMember)
+		if err := s.anonymousReads("http", false)["JSON"]; !strings.Contains(fmt.Sprint(err), "HTTPS server") {
+			s.Errorf("plain text through a gateway: %v", err)
+		}
+	})
+}
+
+func TestRestoreWithTheCAKeysStillRequiresCertificates(t *testing.T) {
+	withExposureSite(t, func(s exposureSite) {
+		if err := os.WriteFile(filepath.Join(s.dir, "passphrase"), []byte("open sesame\n"), 0o600); err != nil {
+			s.Fatal(err)
+		}
+		first := s.serve("server --init " + exposedPort + " --name m1 --data-dir $DIR/old --dns-listen= --client-cert-auth")
+		s.ok("ctl pki export $DIR/ca.age --passphrase-file $DIR/passphrase", "ctl snapshot save $DIR/copy.db")
+		first.Terminate(s.T, waitTimeout)
+		s.ok("ctl snapshot restore $DIR/copy.db --name m1 --data-dir $DIR/new "+
+			"--initial-advertise-peer-urls https://192.0.2.1:4001",
+			"pki import $DIR/ca.age --data-dir $DIR/new --passphrase-file $DIR/passphrase")
+
+		const complete = " --name m1 --listen-client-urls https://" + exposedPort + " --listen-peer-urls https://192.0.2.1:4001"
+		for _, step := range []struct {
+			flags    string
+			required bool
+		}{{complete, true}, {complete, true}, {"", true}, {" --client-cert-auth=false", false}, {"", false}} {
+			member := s.serve("server --data-dir $DIR/new --dns-listen=" + step.flags)
+			if err := s.request("GET", "https://"+exposedPort+"/version", ""); (err != nil) != step.required {
+				s.Errorf("with %q, a client without a certificate gets %v; want a refusal: %v", step.flags, err, step.required)
+			}
+			member.Terminate(s.T, waitTimeout)
+		}
+	})
+}

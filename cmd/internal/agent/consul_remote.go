@@ -160,7 +160,8 @@ func (r *remoteAccess) admitter(c *authcache.Callers, allowInsecure bool) func(*
 		ctx := q.Context()
 		if certified := q.TLS != nil && len(q.TLS.VerifiedChains) > 0; !certified && !allowInsecure {
 			if enabled, err := c.AuthEnabled(ctx); !enabled {
-				return true, cmp.Or(err, httpx.Errorf(http.StatusForbidden, "Permission denied: %v", errConsulAuthDisabled))
+				refusal := httpx.Errorf(http.StatusForbidden, "Permission denied: %v", errConsulAuthDisabled)
+				return true, cmp.Or(err, refusal)
 			}
 		}
 		// As in Consul, this route needs no credentials: containers poll it at startup. Its answer

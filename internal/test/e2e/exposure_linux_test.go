@@ -9,9 +9,11 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/coder/websocket"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
@@ -84,8 +86,8 @@ func (s exposureSite) serve(line string) *process {
 		}
 	}
 	p := start(s.T, program.NewOutput(), s.dir, env, path, args...)
-	ready := map[string]string{"server": cluster.ReadyLine, "gateway": "ready to proxy"}[args[0]]
-	if ready == "" {
+	ready := cluster.ReadyLine
+	if slices.Contains([]string{"agent", "gateway", "grpc-proxy"}, args[0]) {
 		ready = "agent is ready"
 	}
 	p.Await(s.T, waitTimeout, ready)
@@ -139,7 +141,8 @@ func watchKey(ctx context.Context, conn *grpc.ClientConn) (pb.Watch_WatchClient,
 
 // request returns an error with the response's body, unless the request was served.
 func (s exposureSite) request(method, url, body string, header ...string) error {
-	q := must[*http.Request](s.T)(http.NewRequestWithContext(within(s.T, waitTimeout), method, url, strings.NewReader(body)))
+	ctx := within(s.T, waitTimeout)
+	q := must[*http.Request](s.T)(http.NewRequestWithContext(ctx, method, url, strings.NewReader(body)))
 	for i := 0; i < len(header); i += 2 {
 		q.Header.Set(header[i], header[i+1])
 	}
@@ -155,6 +158,27 @@ func (s exposureSite) request(method, url, body string, header ...string) error 
 	return fmt.Errorf("%s: %s", r.Status, text)
 }
 
+func (s exposureSite) watchOverWebSocket(base string) error {
+	ctx := within(s.T, waitTimeout)
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: anyCertificate}}
+	defer client.CloseIdleConnections()
+	conn, r, err := websocket.Dial(ctx, base+"/v3/watch", &websocket.DialOptions{HTTPClient: client})
+	if err != nil {
+		if r != nil && r.Body != nil {
+			text, _ := io.ReadAll(r.Body)
+			err = fmt.Errorf("%w: %s", err, text)
+		}
+		return err
+	}
+	defer conn.CloseNow()
+	_ = conn.Write(ctx, websocket.MessageText, []byte(`{"create_request":{"key":"YQ=="}}`)) // Read reports the error
+	_, reply, err := conn.Read(ctx)
+	if text := string(reply); err == nil && (!strings.Contains(text, "created") || strings.Contains(text, "canceled")) {
+		err = fmt.Errorf("the watch was refused: %s", text)
+	}
+	return err
+}
+
 // anonymousReads reads from exposedPort through each API, and returns the results by API.
 func (s exposureSite) anonymousReads(scheme string, withGRPC bool) map[string]error {
 	base := scheme + "://" + exposedPort
@@ -165,8 +189,7 @@ func (s exposureSite) anonymousReads(scheme string, withGRPC bool) map[string]er
 		"v2":          s.request("GET", base+"/v2/keys/", ""),
 		"services":    s.request("GET", base+"/v1/services", ""),
 		"inspect":     s.request("GET", base+"/v1/inspect/problems", ""),
-		"WebSocket": s.request("GET", base+"/v3/watch", "", "Connection", "Upgrade", "Upgrade", "websocket",
-			"Sec-WebSocket-Version", "13", "Sec-WebSocket-Key", "AAAAAAAAAAAAAAAAAAAAAA=="),
+		"WebSocket":   s.watchOverWebSocket(base),
 	}
 	if withGRPC {
 		conn, ctx := s.dial(scheme), within(s.T, waitTimeout)
@@ -269,13 +292,14 @@ func (s exposureSite) sub(t *testing.T) exposureSite {
 
 // checkRefusedStarts tries the settings that must not start, and requires the data to be unchanged.
 func (s exposureSite) checkRefusedStarts(flags string, isNew bool) {
+	const anyPeer = "https://0.0.0.0:2380 --peer-auto-tls"
 	const both = "https|--allow-insecure"
 	starts := map[string]string{
-		exposedMember + ",http://" + exposedPort + flags:                             both,
-		exposedMember + ",http://[::]:4000" + flags:                                  both,
-		exposedMember + " --listen-client-http-urls http://" + exposedPort + flags:   both,
-		exposedMember + exposedPeer + "http://0.0.0.0:2380" + flags:                  both,
-		exposedMember + exposedPeer + "https://0.0.0.0:2380 --peer-auto-tls" + flags: "--join-token-file|--allow-insecure",
+		exposedMember + ",http://" + exposedPort + flags:                           both,
+		exposedMember + ",http://[::]:4000" + flags:                                both,
+		exposedMember + " --listen-client-http-urls http://" + exposedPort + flags: both,
+		exposedMember + exposedPeer + "http://0.0.0.0:2380" + flags:                both,
+		exposedMember + exposedPeer + anyPeer + flags:                              "--join-token-file|--allow-insecure",
 		"server --name m1 --data-dir $DIR/data $TLS --trusted-ca-file $DIR/ca.crt --client-cert-auth --allow-insecure" +
 			flags: "https|--client-cert-auth=false",
 		exposedAgent + "--etcd-listen " + exposedPort:                                   both,
@@ -314,7 +338,8 @@ func TestDisablingAuthenticationEndsNetworkAccessAtOnce(t *testing.T) {
 				s.ok("ctl auth enable")
 
 				conn, ctx := s.dial("https"), within(t, waitTimeout)
-				login, err := pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "secret"})
+				root := &pb.AuthenticateRequest{Name: "root", Password: "secret"}
+				login, err := pb.NewAuthClient(conn).Authenticate(ctx, root)
 				if err != nil {
 					t.Fatalf("%s: %v", line, err)
 				}
@@ -347,7 +372,7 @@ func TestAllowInsecureAndTheNameEtcdServeTheNetwork(t *testing.T) {
 		check := func(lines ...string) {
 			for _, line := range lines {
 				p := s.serve(line)
-				for _, api := range []string{"gRPC", "JSON"} {
+				for _, api := range []string{"gRPC", "watch", "JSON", "WebSocket"} {
 					if err := s.anonymousReads("http", true)[api]; err != nil {
 						s.Errorf("%s, %s: %v", line, api, err)
 					}
@@ -356,7 +381,7 @@ func TestAllowInsecureAndTheNameEtcdServeTheNetwork(t *testing.T) {
 			}
 		}
 		check(exposedMember+",http://"+exposedPort+" --allow-insecure",
-			"etcd server --name m1 --data-dir $DIR/data --dns-listen= --client-cert-auth "+
+			"etcd --name m1 --data-dir $DIR/data --dns-listen= --client-cert-auth "+
 				"--listen-client-urls http://"+exposedPort)
 		s.serve(exposedMember)
 		const listen = " start --listen-addr " + exposedPort
@@ -379,21 +404,24 @@ func TestRestoreWithTheCAKeysStillRequiresCertificates(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(s.dir, "passphrase"), []byte("open sesame\n"), 0o600); err != nil {
 			s.Fatal(err)
 		}
-		first := s.serve("server --init " + exposedPort + " --name m1 --data-dir $DIR/old --dns-listen= --client-cert-auth")
+		first := s.serve("server --init " + exposedPort +
+			" --name m1 --data-dir $DIR/old --dns-listen= --client-cert-auth")
 		s.ok("ctl pki export $DIR/ca.age --passphrase-file $DIR/passphrase", "ctl snapshot save $DIR/copy.db")
 		first.Terminate(s.T, waitTimeout)
 		s.ok("ctl snapshot restore $DIR/copy.db --name m1 --data-dir $DIR/new "+
 			"--initial-advertise-peer-urls https://192.0.2.1:4001",
 			"pki import $DIR/ca.age --data-dir $DIR/new --passphrase-file $DIR/passphrase")
 
-		const complete = " --name m1 --listen-client-urls https://" + exposedPort + " --listen-peer-urls https://192.0.2.1:4001"
+		const complete = " --name m1 --listen-client-urls https://" + exposedPort +
+			" --listen-peer-urls https://192.0.2.1:4001"
 		for _, step := range []struct {
 			flags    string
 			required bool
 		}{{complete, true}, {complete, true}, {"", true}, {" --client-cert-auth=false", false}, {"", false}} {
 			member := s.serve("server --data-dir $DIR/new --dns-listen=" + step.flags)
 			if err := s.request("GET", "https://"+exposedPort+"/version", ""); (err != nil) != step.required {
-				s.Errorf("with %q, a client without a certificate gets %v; want a refusal: %v", step.flags, err, step.required)
+				s.Errorf("with %q, a client without a certificate gets %v; want a refusal: %v",
+					step.flags, err, step.required)
 			}
 			member.Terminate(s.T, waitTimeout)
 		}

@@ -60,7 +60,7 @@ func (g *guard) authorizeWith(ctx context.Context, a access.Access, lastKnown bo
 		from, _ := remote.(origin)
 		err := g.authorizer.AdmitWithoutCertificate(a, from.Conn, func() bool { return relayed.NeedsLogin(ctx) })
 		if err != nil {
-			return ctx, status.Error(codes.PermissionDenied, "muster: "+err.Error())
+			return ctx, status.Error(codes.FailedPrecondition, "muster: "+err.Error())
 		}
 		return ctx, nil
 	}

@@ -23,7 +23,7 @@ func (p *Proxy) admit(ctx context.Context) error {
 	case err != nil:
 		return errNoResponse
 	case !enabled:
-		return status.Error(codes.PermissionDenied, "muster: "+access.ErrProxyAuthDisabled.Error())
+		return status.Error(codes.FailedPrecondition, "muster: "+access.ErrProxyAuthDisabled.Error())
 	}
 	return nil
 }

@@ -1,5 +1,5 @@
-// Package server assembles a member: the one [Config], the listeners, the node, the services on the
-// client port, and the components mounted beside them.
+// Package server, which may change in any release, assembles a member: the one [Config], the
+// listeners, the node, the services on the client port, and the components mounted beside them.
 //
 // # Main types
 //

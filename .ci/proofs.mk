@@ -19,7 +19,7 @@ is-root:
 ##@ Simulation, models and fuzzing
 
 # The packages that check histories against a model.
-MODELS = $(shell grep -rl --include='*_test.go' muster/internal/testutil/modeltest core discovery dnsserver recipes internal/client | xargs -n1 dirname | sort -u | sed 's|^|./|')
+MODELS = $(shell grep -rl --include='*_test.go' muster/internal/testutil/modeltest core discovery dnsserver recipes internal/client internal/registry | xargs -n1 dirname | sort -u | sed 's|^|./|')
 
 models: ## Check random histories against the sequential models (TIME=5m HISTORIES=200)
 	$(GO) test $(MODELS) -run TheModel -count=1 -timeout 0 -args -models=$(TIME)

@@ -115,7 +115,8 @@ func (a *Announcement) removePredecessors(ctx context.Context) error {
 		err := deleteUnchanged(ctx, a.store, rec)
 		if errors.Is(err, sdk.ErrPermissionDenied) {
 			// A host may delete only its own instances, so wait for this one to go.
-			return fmt.Errorf("%w: the previous leader's instance %s is still registered", registry.ErrContention, rec.Ref)
+			return fmt.Errorf("%w: the previous leader's instance %s is still registered",
+				registry.ErrContention, rec.Ref)
 		}
 		if err != nil {
 			return err

@@ -30,7 +30,9 @@ type fullStore struct {
 func webRef(id string) registry.Ref { return registry.Ref{NS: "default", Svc: "web", ID: id} }
 
 func webInstance(id string) registry.Instance {
-	return registry.Instance{Svc: "web", ID: id, Node: id, Owner: "test", Endpoints: []registry.Endpoint{{Addr: "10.0.0.1", Port: 80}}}
+	return registry.Instance{
+		Svc: "web", ID: id, Node: id, Owner: "test", Endpoints: []registry.Endpoint{{Addr: "10.0.0.1", Port: 80}},
+	}
 }
 
 func openFullStore(t *testing.T) *fullStore {

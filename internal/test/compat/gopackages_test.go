@@ -80,7 +80,9 @@ func exportedDocs(t *testing.T, p listedPackage) map[string]string {
 	set := token.NewFileSet()
 	var files []*ast.File
 	for _, name := range p.GoFiles {
-		files = append(files, must.Have(parser.ParseFile(set, filepath.Join(p.Dir, name), nil, parser.ParseComments))(t))
+		files = append(
+			files, must.Have(parser.ParseFile(set, filepath.Join(p.Dir, name), nil, parser.ParseComments))(t),
+		)
 	}
 	pkg := must.Have(doc.NewFromFiles(set, files, p.ImportPath))(t)
 

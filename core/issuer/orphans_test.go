@@ -106,7 +106,8 @@ func TestAnOrphanedTokenIsNeitherRedeemedNorInherited(t *testing.T) {
 		"user":     func() { check(t, m.BeforeNewUser(soon(t))) },
 	} {
 		token := m.orphan(creator)
-		if reuse(); !m.hasRevoked(token) {
+		reuse()
+		if !m.hasRevoked(token) {
 			t.Errorf("%s: the token has passed to the name's next holder", creator)
 		}
 	}

@@ -226,7 +226,8 @@ func (w *World) unsettledMembers() (left []string) {
 		case p.Name != m.cfg.Name:
 			left = append(left, m.name+" has not published its name")
 		case m.n.View().Level != w.upgrade.to:
-			left = append(left, fmt.Sprintf("%s is at feature level %d, but all members support %d", m.name, m.n.View().Level, w.upgrade.to))
+			left = append(left, fmt.Sprintf("%s is at feature level %d, but all members support %d",
+				m.name, m.n.View().Level, w.upgrade.to))
 		}
 	}
 	for _, m := range w.hosts() {

@@ -15,8 +15,10 @@ import (
 )
 
 var (
-	errNoHistory = errors.New("no member has reported the cluster's history ID: check that the members are reachable and have a leader")
-	errRestored  = errors.New("the cluster was restored or replaced")
+	errNoHistory = errors.New(
+		"no member has reported the cluster's history ID: check that the members are reachable and have a leader",
+	)
+	errRestored = errors.New("the cluster was restored or replaced")
 )
 
 // A reader follows the members' log into the worker's buffer.

@@ -49,7 +49,7 @@ type GroupChange struct {
 	Name   string `json:"name"`
 	Create bool   `json:"create,omitempty"`
 	Delete bool   `json:"delete,omitempty"`
-	// Replace lets Create replace the rights of an existing group. It needs feature level 5.
+	// Replace lets Create replace the rights of an existing group.
 	Replace bool `json:"replace,omitempty"`
 	// Grant and Withdraw hold the roles, services and local roles to add and to remove.
 	Grant    Rights `json:"grant,omitzero"`

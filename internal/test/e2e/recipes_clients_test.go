@@ -111,7 +111,8 @@ func startRecipeClient(t *testing.T, binary string, spec recipeSpec, w *cluster.
 func buildReleasedWorker(t *testing.T) string {
 	t.Helper()
 	binary, source := filepath.Join(t.TempDir(), "released-worker"), releaseSource(t)
-	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-trimpath", "-buildvcs=false", "-o", binary, "./internal/test/e2e")
+	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off",
+		"-trimpath", "-buildvcs=false", "-o", binary, "./internal/test/e2e")
 	cmd.Dir, cmd.Env = source, append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("build the worker of the last release: %v\n%s", err, out)

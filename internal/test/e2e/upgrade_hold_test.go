@@ -94,7 +94,8 @@ func TestAClusterThatIsHeldBelowTheFloorSurvivesItsFirstUpgradedMember(t *testin
 	m1.Program, m1.Env = muster, nil
 	m1.Launch(t)
 	m1.Await(t, waitTimeout, "this member serves no clients")
-	if r := runProgram(t, nil, "", muster, "ctl", "--endpoints", m1.Client, "--command-timeout=1s", "get", "k"); r.code == 0 {
+	args := []string{"ctl", "--endpoints", m1.Client, "--command-timeout=1s", "get", "k"}
+	if r := runProgram(t, nil, "", muster, args...); r.code == 0 {
 		t.Fatalf("the upgraded member serves at level %d: %s", lowHold, r.stdout)
 	}
 	list := must[*clientv3.MemberListResponse](t)(cl.MemberList(t.Context())).Members
@@ -102,7 +103,9 @@ func TestAClusterThatIsHeldBelowTheFloorSurvivesItsFirstUpgradedMember(t *testin
 	// The call fails if it misses the moment in which m1 leads.
 	_, _ = connect(t, m2.Client).MoveLeader(within(t, time.Second), list[i].ID)
 	m1.Await(t, waitTimeout, "transferring leadership to a member that keeps the feature level too low")
-	eventually(t, "the held members serve", func() bool { return second(cl.Put(within(t, waitTimeout), "k", "served")) == nil })
+	eventually(t, "the held members serve", func() bool {
+		return second(cl.Put(within(t, waitTimeout), "k", "served")) == nil
+	})
 
 	for _, m := range []*Member{m2, m3} {
 		restartWith(t, m)

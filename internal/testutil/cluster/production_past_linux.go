@@ -3,7 +3,7 @@ package cluster
 import "fmt"
 
 // use sets up the cluster on empty hosts, gives it a past, and stops it. Its commands must also
-// work with release 0.4.0, which the upgrade tests start from.
+// work with the previous release, which the upgrade tests start from.
 func (p *Production) use() {
 	m1, m3, laptop := p.Host("m1"), p.Host("m3"), p.Host("laptop")
 	// Each change of the members would otherwise wait five seconds. Copies use the default.
@@ -65,10 +65,8 @@ func (p *Production) enrollAgents() {
 		p.Host(name).Run(fmt.Sprintf("cd /etc/muster; echo %s > agent.token; echo %s > agent.yaml", token, quote(config)))
 		p.Host(name).Start()
 	}
-	if _, err := p.Host("laptop").Try("muster ctl --help | grep host-group"); err == nil { // unless it is release 0.4.0
-		p.Ctl("host-group", "add", "fleet", "--services", "web")
-		p.Ctl("host-group", "join", "fleet", "--token", token)
-	}
+	p.Ctl("host-group", "add", "fleet", "--services", "web")
+	p.Ctl("host-group", "join", "fleet", "--token", token)
 }
 
 func (p *Production) startBackup() {

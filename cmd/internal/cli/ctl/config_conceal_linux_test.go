@@ -42,7 +42,8 @@ func TestPublishWritesNoValueIntoALog(t *testing.T) {
 			r.run(value("five"), "put app/k", 0)
 			r.run(value("eight"), publishAtOnce+" --dry-run"+format, 0, "five", "eight", "!sesame")
 			r.run(value("eight"), publishAtOnce+format, 0, place, "!five", "!eight", "!sesame")
-			r.run(value("zero"), publishAtOnce+format, exitError, "h1 shop refused it: not a number", "!zero", "!sesame")
+			r.run(value("zero"), publishAtOnce+format, exitError,
+				"h1 shop refused it: not a number", "!zero", "!sesame")
 			r.run("", "config status app/k"+format, 0, "!zero", "!sesame")
 		}
 

@@ -124,7 +124,8 @@ func TestScrapeNamesOnlyTheQuotasThatItMayList(t *testing.T) {
 				t.Errorf("the scrape of %q lacks %s", login, series)
 			}
 		}
-		if labels[0] == hidden[0] && (strings.Contains(string(body), "acme") || strings.Contains(string(body), "zeta")) {
+		named := strings.Contains(string(body), "acme") || strings.Contains(string(body), "zeta")
+		if labels[0] == hidden[0] && named {
 			t.Errorf("the scrape of %q names a hidden prefix:\n%s", login, body)
 		}
 	}

@@ -1,7 +1,7 @@
 // Keys, through etcd's API as JSON. Bytes are base64 there, and numbers of 64 bits are strings.
 import { type Bytes, fromBase64, type Key, keyBytes, keyFromBase64, keyToBase64, toBase64 } from '../lib/text'
 import { quorum } from './connection'
-import { call, hasStatus } from './http'
+import { call } from './http'
 import { write } from './write'
 
 export type KeyValue = { key: string; value?: string; create_revision?: string; mod_revision: string; version?: string; lease?: string }
@@ -70,10 +70,7 @@ async function keepFlags(name: Key, seen: Entry | null) {
   // Consul's API cannot see keys that begin with a slash.
   if (!seen || name.startsWith('/')) return []
   const record = `/muster/consul/flags/${name}`
-  const flags = await read(record, 0).catch((error: unknown) => {
-    // Below feature level 4, a permission for a key does not include its flags.
-    if (!hasStatus(error, 403)) throw error
-  })
+  const flags = await read(record, 0)
   return flags?.modified === seen.modified ? [{ request_put: { key: keyToBase64(record), value: toBase64(flags.value) } }] : []
 }
 

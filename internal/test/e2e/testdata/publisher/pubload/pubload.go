@@ -1,5 +1,5 @@
 // Package pubload publishes messages and reports the result of each call. It uses only names that
-// release 0.8.0 has.
+// the previous release has.
 package pubload
 
 import (

@@ -260,7 +260,8 @@ func TestNoStartServesAnAnonymousNetworkClient(t *testing.T) {
 				flags := prepare(s)
 				s.checkRefusedStarts(flags, way == "new")
 				if way != "new" {
-					for _, l := range []string{",https://", ",https://0.0.0.0:4001 --listen-client-http-urls https://"} {
+					const httpOnly = ",https://0.0.0.0:4001 --listen-client-http-urls https://"
+					for _, l := range []string{",https://", httpOnly} {
 						member := s.serve(exposedMember + l + exposedPort + flags)
 						s.wantRefusals(l, l == ",https://")
 						if err := s.request("GET", "https://"+exposedPort+"/health", ""); err != nil {
@@ -293,13 +294,13 @@ func (s exposureSite) sub(t *testing.T) exposureSite {
 // checkRefusedStarts tries the settings that must not start, and requires the data to be unchanged.
 func (s exposureSite) checkRefusedStarts(flags string, isNew bool) {
 	const anyPeer = "https://0.0.0.0:2380 --peer-auto-tls"
-	const both = "https|--allow-insecure"
+	const both, bothForPeers = "https|--allow-insecure", "--join-token-file|--allow-insecure"
 	starts := map[string]string{
 		exposedMember + ",http://" + exposedPort + flags:                           both,
 		exposedMember + ",http://[::]:4000" + flags:                                both,
 		exposedMember + " --listen-client-http-urls http://" + exposedPort + flags: both,
 		exposedMember + exposedPeer + "http://0.0.0.0:2380" + flags:                both,
-		exposedMember + exposedPeer + anyPeer + flags:                              "--join-token-file|--allow-insecure",
+		exposedMember + exposedPeer + anyPeer + flags:                              bothForPeers,
 		"server --name m1 --data-dir $DIR/data $TLS --trusted-ca-file $DIR/ca.crt --client-cert-auth --allow-insecure" +
 			flags: "https|--client-cert-auth=false",
 		exposedAgent + "--etcd-listen " + exposedPort:                                   both,

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"net/http"
 	"strings"
 	"time"
 
@@ -79,6 +80,8 @@ type Options struct {
 	StallTimeout time.Duration
 	// Getenv reads the AWS_ variables. The default is the process's environment.
 	Getenv func(string) string
+
+	transport http.RoundTripper // replaces the network in tests
 }
 
 // AddFlags defines the --s3-* flags on flags and binds them to o.

@@ -57,8 +57,14 @@ func openS3(location string, o Options) (Store, error) {
 		if err != nil {
 			return nil, err
 		}
+		via := routeTransport{next: cmp.Or[http.RoundTripper](o.transport, transport), path: r.path, keys: b.keys}
+		if o.configuredEndpoint() != "" {
+			if via.amazon, err = newAmazonHost(endpoint.Scheme, r, name, region); err != nil {
+				return nil, err
+			}
+		}
 		client, err := minio.NewCore(r.host, &minio.Options{
-			Creds: b.keys, Secure: endpoint.Scheme == "https", Transport: routeTransport{transport, r.path, b.keys}, MaxRetries: attempts,
+			Creds: b.keys, Secure: endpoint.Scheme == "https", Transport: via, MaxRetries: attempts,
 			Region: region, BucketLookup: r.style,
 		})
 		if err == nil {
@@ -83,8 +89,8 @@ func (o Options) configuredEndpoint() string {
 // regionalHost matches the name of Amazon S3 in one region.
 var regionalHost = regexp.MustCompile(`^s3[.-](?:dualstack\.)?([a-z]{2}(?:-[a-z]+)+-\d+)\.amazonaws\.com\b`)
 
-// chooseRegion returns the bucket's region, or "" if the server must be asked. The client derives
-// Amazon's host from the region, so any other region than the host's own would bypass that host.
+// chooseRegion returns the bucket's region, or "" if the server must be asked. A regional host of
+// Amazon accepts only signatures for its own region.
 func chooseRegion(host string, o Options) (string, error) {
 	m := regionalHost.FindStringSubmatch(host)
 	switch {

@@ -76,39 +76,66 @@ func (b *bucket) chooseRoute(ctx context.Context) error {
 	return cmp.Or(understood, first)
 }
 
-// A routeTransport adds an endpoint's path to requests, which the client cannot do.
+// A routeTransport sends requests to an endpoint's own host and path, which the client cannot do.
 type routeTransport struct {
-	next http.RoundTripper
-	path string
-	keys *credentials.Credentials
+	next   http.RoundTripper
+	path   string
+	amazon *amazonHost // nil if the client chooses the host
+	keys   *credentials.Credentials
 }
 
 func (t routeTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	if t.path != "" {
-		keys, err := t.keys.GetWithContext(&credentials.CredContext{Context: r.Context()})
-		if err != nil {
-			return nil, keysError{err}
-		}
-		r = r.Clone(r.Context())
-		r.URL.Path = t.path + r.URL.Path
-		r.URL.RawPath = s3utils.EncodePath(r.URL.Path)
-		// The signature covers the path. Its scope, which ends in DATE/REGION/s3/, has the region.
-		scope, _, _ := strings.Cut(r.Header.Get("Authorization"), "/s3/aws4_request")
-		r = signer.SignV4(*r, keys.AccessKeyID, keys.SecretAccessKey, keys.SessionToken, scope[strings.LastIndex(scope, "/")+1:])
+	r, err := t.address(r)
+	if err != nil {
+		return nil, err
 	}
 	response, err := t.next.RoundTrip(r)
-	if err != nil || response.StatusCode != http.StatusOK || r.URL.Query().Get("max-keys") != "1" && !r.URL.Query().Has("location") {
-		return response, err
+	if err != nil {
+		return nil, err
 	}
+	if t.amazon != nil && t.amazon.follow(r, response) {
+		return nil, errors.Join(errRedirected, response.Body.Close())
+	}
+
 	// A server that ignores the bucket in the host's name lists its buckets instead, and the client
 	// would take that for an empty bucket.
-	body := bufio.NewReader(response.Body)
-	if start, _ := body.Peek(512); bytes.Contains(start, []byte("<ListAllMyBucketsResult")) {
+	isProbe := r.URL.Query().Get("max-keys") == "1" || r.URL.Query().Has("location")
+	if isProbe && response.StatusCode == http.StatusOK &&
+		bytes.Contains(peekBody(response), []byte("<ListAllMyBucketsResult")) {
 		return nil, errors.Join(errors.New("the server ignores the bucket in its host name"), response.Body.Close())
 	}
+	return response, nil
+}
+
+// address returns r with the endpoint's host and path, and a signature that covers them.
+func (t routeTransport) address(r *http.Request) (*http.Request, error) {
+	// The signature's scope ends in DATE/REGION/s3/.
+	scope, _, _ := strings.Cut(r.Header.Get("Authorization"), "/s3/aws4_request")
+	region, host := scope[strings.LastIndex(scope, "/")+1:], r.URL.Host
+	if t.amazon != nil {
+		host = t.amazon.hostFor(region)
+	}
+	if t.path == "" && host == r.URL.Host {
+		return r, nil
+	}
+
+	keys, err := t.keys.GetWithContext(&credentials.CredContext{Context: r.Context()})
+	if err != nil {
+		return nil, keysError{err}
+	}
+	r = r.Clone(r.Context())
+	r.Host, r.URL.Host, r.URL.Path = host, host, t.path+r.URL.Path
+	r.URL.RawPath = s3utils.EncodePath(r.URL.Path)
+	return signer.SignV4(*r, keys.AccessKeyID, keys.SecretAccessKey, keys.SessionToken, region), nil
+}
+
+// peekBody returns the start of a response's body without consuming it.
+func peekBody(response *http.Response) []byte {
+	body := bufio.NewReader(response.Body)
+	start, _ := body.Peek(512) // a body may be shorter
 	response.Body = struct {
 		io.Reader
 		io.Closer
 	}{body, response.Body}
-	return response, nil
+	return start
 }

@@ -29,7 +29,7 @@ func provider(t *testing.T, root, refusal string) (address string, objects *sync
 			fmt.Fprint(w, "<ListAllMyBucketsResult></ListAllMyBucketsResult>")
 		case !ok:
 			fail(http.StatusForbidden, refusal)
-		case !isSigned(r):
+		case !isSigned(r, "r1"):
 			fail(http.StatusForbidden, "SignatureDoesNotMatch")
 		case r.Method == http.MethodPut:
 			body, _ := io.ReadAll(r.Body)
@@ -47,8 +47,7 @@ func provider(t *testing.T, root, refusal string) (address string, objects *sync
 }
 
 // isSigned reports whether a request's signature covers its host and path as they arrived.
-func isSigned(r *http.Request) bool {
-	region := "r1"
+func isSigned(r *http.Request, region string) bool {
 	if r.URL.Query().Has("location") {
 		region = "us-east-1"
 	}

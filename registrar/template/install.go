@@ -116,7 +116,11 @@ func setOwner(f atomicfile.OSFile, uid, gid int) error {
 		return err
 	}
 	if err := f.Chown(uid, gid); err != nil {
-		return fmt.Errorf("%w: only root may set the user, and only root or a member of the group may set the group", err)
+		if !ownedBy(info, uid, -1) {
+			return fmt.Errorf("%w: only root may set another user: set the template's group or perms instead", err)
+		}
+		return fmt.Errorf("%w: add the agent's user to the group (SupplementaryGroups= in its unit), "+
+			"or set the template's perms instead of its group", err)
 	}
 	return nil
 }

@@ -105,6 +105,27 @@ func TestAnUnprivilegedAgentKeepsTheOwnerOrSaysSo(t *testing.T) {
 	}
 }
 
+func TestAnOwnerThatTheAgentMayNotSetNamesTheRemedy(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		want   ids
+		groups []int
+		remedy string
+	}{
+		{ids{-1, readerID}, nil, "SupplementaryGroups="},
+		{ids{-1, readerID}, []int{readerID}, ""},
+		{ids{readerID, -1}, nil, "set the template's group or perms"},
+	} {
+		f := must.Get(os.Open(existingFile(t, ids{agentID, agentID}, 0o640)))
+		var err error
+		asAgent(t, c.groups, func() { err = setOwner(f, c.want.UID, c.want.GID) })
+		must.Get(0, f.Close())
+		if (err == nil) != (c.remedy == "") || err != nil && !strings.Contains(err.Error(), c.remedy) {
+			t.Errorf("%+v: got %v", c, err)
+		}
+	}
+}
+
 func TestAnOwnerThatReadsThroughTheGroupIsNotLockedOut(t *testing.T) {
 	t.Parallel()
 	u, err := user.Lookup("nobody")

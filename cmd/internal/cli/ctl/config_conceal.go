@@ -1,8 +1,6 @@
 package ctl
 
 import (
-	"slices"
-
 	"github.com/musterhq/muster/cmd/internal/inspect/valuediff"
 	"github.com/musterhq/muster/cmd/internal/support/terminal"
 	"github.com/musterhq/muster/internal/base/redact"
@@ -12,8 +10,8 @@ import (
 // A concealer removes a setting's values from its readers' errors, unless the output goes to a
 // terminal. Whoever reads a job's log may have no right to the key. The zero value removes nothing.
 type concealer struct {
-	secrets []string
-	done    map[string]string // many readers report the same error; nil on a terminal
+	secrets, lines []string          // see valuediff.Quotable
+	done           map[string]string // many readers report the same error; nil on a terminal
 }
 
 // newConcealer returns a concealer for the values of s, and for one that is about to be offered.
@@ -21,11 +19,16 @@ func newConcealer(v *invocation, s rollout.Status, next []byte) concealer {
 	if v.results.terminal && terminal.Is(v.err) {
 		return concealer{}
 	}
-	secrets := slices.Concat(valuediff.Quotable(s.Stored.Data), valuediff.Quotable(next))
+	values := [][]byte{s.Stored.Data, next}
 	if s.Offer != nil {
-		secrets = append(secrets, valuediff.Quotable(s.Offer.Value)...)
+		values = append(values, s.Offer.Value)
 	}
-	return concealer{secrets, map[string]string{}}
+	c := concealer{done: map[string]string{}}
+	for _, value := range values {
+		secrets, lines := valuediff.Quotable(value)
+		c.secrets, c.lines = append(c.secrets, secrets...), append(c.lines, lines...)
+	}
+	return c
 }
 
 func (c concealer) readerError(text string) string {
@@ -33,7 +36,11 @@ func (c concealer) readerError(text string) string {
 		return text
 	}
 	if _, ok := c.done[text]; !ok {
-		c.done[text] = redact.Echoes(text, c.secrets)
+		concealed := redact.Echoes(text, c.secrets, c.lines...)
+		if concealed != text {
+			concealed += " (values removed; the reader's log has the whole error)"
+		}
+		c.done[text] = concealed
 	}
 	return c.done[text]
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -58,9 +59,18 @@ func ChangedLines(old, now []byte) (d Diff) {
 	return d.orFormatting()
 }
 
-// Quotable returns the parts of a value that an error about it may quote, and a log must not. They
-// do not include the names of JSON fields.
-func Quotable(value []byte) (parts []string) {
+var (
+	// setting matches "name: value", "name = value", "name value;" and the head of a section. A name
+	// has no digits, so that the start of a random token is not taken for one.
+	setting = regexp.MustCompile(`^(?:- |export )?[A-Za-z_.-]+(?::$|:\s+(.*)|\s*=\s*([^=].*)|\s+(.*[;{]))$`)
+	// prose matches a comment of plain words. Any other comment may be a disabled setting.
+	prose = regexp.MustCompile(`^(?:#|//|;) [A-Za-z ,.]*$`)
+)
+
+// Quotable returns the parts of a value that an error about it may quote, and a log must not. No
+// piece of the secrets may appear. They omit the names of fields and comments in prose, whose words a
+// useful error shares. In a text, those can only be guessed, so their lines must not appear whole.
+func Quotable(value []byte) (secrets, lines []string) {
 	var walk func(v any)
 	walk = func(v any) {
 		switch v := v.(type) {
@@ -71,18 +81,34 @@ func Quotable(value []byte) (parts []string) {
 				walk(item)
 			}
 		case json.Number:
-			parts = append(parts, v.String())
+			secrets = append(secrets, v.String())
 		case string:
-			parts = append(append(parts, v), strings.FieldsFunc(v, separatesWords)...)
+			secrets = append(append(secrets, v), strings.FieldsFunc(v, separatesWords)...)
 		}
 	}
 
 	if v, ok := decode(value); ok {
 		walk(v)
-	} else {
-		walk(string(value))
+		return secrets, nil
 	}
-	return parts
+	text := strings.TrimSpace(string(value))
+	if !strings.Contains(text, "\n") { // may be a bare password, whatever it looks like
+		walk(text)
+		return secrets, nil
+	}
+	for line := range strings.Lines(text) {
+		line = strings.TrimSpace(line)
+		switch m := setting.FindStringSubmatch(line); {
+		case prose.MatchString(line):
+			lines = append(lines, line)
+		case m == nil:
+			walk(line)
+		case m[1]+m[2]+m[3] != "": // not the head of a section
+			lines = append(lines, line)
+			walk(m[1] + m[2] + m[3])
+		}
+	}
+	return secrets, lines
 }
 
 func separatesWords(r rune) bool {

@@ -65,7 +65,9 @@ the unit therefore also needs NotifyAccess=all.
 Checks: http:/path requests the path on the port named http (or the only port), and http://host:port/path requests that
 URL. tcp connects to the only port, tcp:NAME to a named port, and tcp:host:port to that address. With ttl:10s, the command
 must send PUT $MUSTER_REGISTRAR_URL/v1/pass/ttl (or warn, or fail) at least every 10 seconds. A service with checks is
-listed as STARTING and gets no traffic until all of them have passed. Without one, it gets traffic at once.`,
+listed as STARTING and gets no traffic until all of them have passed. Without one, it gets traffic at once.
+A failing response's body goes only to the registrar's log. To store it in the registry, define the service in the file
+of 'muster registrar --config' instead, and give its check 'hide_body: false'.`,
 		Example: `  muster registrar run --name web --port http=8080 \
     --check http:/healthz -- ./web --listen :8080
   muster registrar run --name db --port 5432 --check tcp --tag primary \

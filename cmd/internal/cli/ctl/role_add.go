@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -37,9 +38,10 @@ These grants for 'config publish' work with or without --for:
   --config PREFIX   read the settings under PREFIX, and try offered values
   --publish PREFIX  write and publish those settings, as a CI job does
 
-The result is an ordinary role with exactly these rights. With these flags, the command is safe to
-repeat, and prints "created", "changed" or "unchanged". It adds rights to an existing role only while
-nobody holds it, and withdraws none. For any other change, use 'role set'.`,
+The result is an ordinary role with exactly these rights. With these flags, the command prints
+"created", "changed" or "unchanged". It fails if the role already has any other right, as after
+'role grant-permission', or if it would add rights to a role that has holders. A script that extends
+the role later can use 'role set --keep', which is safe to repeat.`,
 		Example: `  muster ctl role add app
   muster ctl role add shop --for app --prefix shop/ --services web,pay
   muster ctl role add support --for viewer
@@ -122,12 +124,24 @@ func (a *roleAddition) checkChange(
 
 	v.noteRights(name, before.Perm)
 	v.notef("Holders: %s\n", cmp.Or(nameHolders(holders), "none"))
-	v.notef("To replace its rights:\n  %s\n", a.setCommand(v, name))
+	v.notef("To replace its rights, which withdraws %s:\n  %s\n",
+		uncoveredRights(before.Perm, want), a.setCommand(v, name))
 	v.notef("To keep them, and add the new ones:\n  %s\n", a.setCommand(v, name, "--keep"))
 	return &failure{
 		code: exitError, text: fmt.Sprintf("the role %s exists with other rights, and was left as it is", name),
 		hint: "run one of the commands above, or choose another name",
 	}
+}
+
+// uncoveredRights names the permissions in before that after does not cover.
+func uncoveredRights(before, after []*authpb.Permission) string {
+	lost := slices.DeleteFunc(slices.Clone(before), func(p *authpb.Permission) bool {
+		return settings.CoversRights(after, []*authpb.Permission{p})
+	})
+	if len(lost) == 0 {
+		return "nothing"
+	}
+	return `"` + strings.Join(settings.CompareRoles(nil, lost).Added, `", "`) + `"`
 }
 
 // setCommand returns a "role set" that has the running command's rights, and connects as it does.

@@ -57,7 +57,11 @@ func TestRoleAddNeitherWithdrawsNorWidensAHeldRole(t *testing.T) {
 
 		before, add := rights(c.role), "role add "+c.role+" "+c.asked
 		refused := r.start("", add)
-		r.expect(refused, exitError, holders)
+		withdraws := "which withdraws nothing:"
+		if right, ok := strings.CutPrefix(c.kept, "- "); ok {
+			withdraws = `"` + right
+		}
+		r.expect(refused, exitError, holders, withdraws)
 		if after := rights(c.role); after != before {
 			t.Errorf("%s changed the role from\n%s\nto\n%s", add, before, after)
 		}

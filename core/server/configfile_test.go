@@ -9,7 +9,7 @@ import (
 
 func TestFileAcceptsNumbersAsHelmWritesThem(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "muster.yml")
-	text := "name: 1.0\nquota-backend-bytes: 8.589934592e+09\nsnapshot-count: 10000.0\n" +
+	text := "# B\xfcro\nname: 1.0\nquota-backend-bytes: 8.589934592e+09\nsnapshot-count: 10000.0\n" +
 		"auto-compaction-retention: 1.0\nelection-timeout: 2_000\nwatch-progress-notify-interval: 5e+09\n"
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)

@@ -31,13 +31,13 @@ func findFullWidth(text string) error {
 	if changed == nil {
 		return nil
 	}
-	meant, err := parseDocument([]byte(strings.Join(lines, "")))
+	meant, err := parseLenient([]byte(strings.Join(lines, "")))
 	if err != nil {
 		return nil
 	}
 
 	for _, i := range changed {
-		got, err := parseDocument([]byte(strings.Join(lines[:i], "") + typed[i] + strings.Join(lines[i+1:], "")))
+		got, err := parseLenient([]byte(strings.Join(lines[:i], "") + typed[i] + strings.Join(lines[i+1:], "")))
 		if err == nil && got.hasShapeOf(meant) {
 			continue
 		}

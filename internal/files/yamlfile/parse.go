@@ -10,8 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"unicode"
-	"unicode/utf8"
 
 	"go.yaml.in/yaml/v4"
 
@@ -76,14 +74,24 @@ func (e *Error) Error() string {
 // Parse parses a file that contains one document. For an empty file it returns a Value of kind
 // Nothing. A caller that refuses the result should pass its error through [Explain].
 func Parse(data []byte) (Value, error) {
-	v, err := parseDocument(data)
+	v, err := parseLenient(data)
 	if err != nil {
 		return v, cmp.Or(findLeftover(string(data)), err)
 	}
 	return v, nil
 }
 
-func parseDocument(data []byte) (Value, error) {
+func parseLenient(data []byte) (Value, error) {
+	v, err := parseStrict(data)
+	if err != nil {
+		if repaired, ok := parseRepaired(data); ok {
+			return repaired, nil
+		}
+	}
+	return v, err
+}
+
+func parseStrict(data []byte) (Value, error) {
 	text, err := textfile.Text(data)
 	if err != nil {
 		return Value{}, err
@@ -100,7 +108,7 @@ func parseDocument(data []byte) (Value, error) {
 			return found, nil
 		}
 		if err != nil {
-			return Value{}, syntaxError(text, err)
+			return Value{}, syntaxError(err)
 		}
 		if err := checkExpansion(&doc); err != nil {
 			return Value{}, err
@@ -123,21 +131,8 @@ var libraryError = regexp.MustCompile(`^yaml: (?:line (\d+): )?(.*)`)
 
 const unclosedQuote = "a quotation mark isn't closed"
 
-// isForbidden reports whether r is a control character that a YAML file must not contain.
-func isForbidden(r rune) bool { return unicode.IsControl(r) && !strings.ContainsRune("\t\n\u0085", r) }
-
-// syntaxError converts the library's error for text to an Error, with a clearer message for common
-// mistakes.
-func syntaxError(text string, err error) error {
-	// The library names no line for a control character.
-	if i := strings.IndexFunc(text, isForbidden); i >= 0 {
-		r, _ := utf8.DecodeRuneInString(text[i:])
-		return &Error{
-			Line: 1 + strings.Count(text[:i], "\n"), Problem: fmt.Sprintf("the control character %U is not allowed", r),
-			Remedy: "remove it",
-		}
-	}
-
+// syntaxError converts a library error to an Error, with a clearer message for common mistakes.
+func syntaxError(err error) error {
 	m := libraryError.FindStringSubmatch(err.Error())
 	if m == nil {
 		return err
@@ -150,9 +145,6 @@ func syntaxError(text string, err error) error {
 		{"mapping values are not allowed", "a colon with a space after it appears in unquoted text, or the indentation is wrong", "put the text in quotation marks, or fix the indentation"},
 		{"did not find expected key", "the indentation is wrong, or something follows a closing quotation mark", "fix the indentation, or put quotation marks around the whole text"},
 		{"unexpected end of stream", unclosedQuote, "close it, or double it to include it in the text"},
-		{"incompatible YAML document", "this version of YAML is not supported", "remove the %YAML line"},
-		{"invalid Unicode character escape", `a \u escape is not a character`, "write the character itself"},
-		{"comment without preceding whitespace", "a comment directly follows a value", "put a space before the #"},
 		{"unknown anchor", "a * begins an alias, but there is no anchor (&) with that name", "put text that starts with * in quotation marks"},
 		{"could not find expected ':'", "a key has no colon", "use the form key: value, with a space after the colon"},
 		{"did not find expected ',' or", "a list or section in brackets isn't closed, or lacks a comma", "use the form [a, b] or {a: b, c: d}"},
@@ -213,13 +205,8 @@ func resolveSection(n *yaml.Node, v *Value) error {
 		if err != nil {
 			return err
 		}
-		// YAML reads {http:80} as one key without a value, which is never what its author means.
-		isBare := n.Style&yaml.FlowStyle != 0 && !key.Quoted && value.Kind == Nothing
-		if name, _, found := strings.Cut(key.Text, ":"); isBare && found && name != "" {
-			return &Error{
-				Line: key.Line, Field: name, Problem: "no space follows the colon",
-				Remedy: "use the form {key: value}",
-			}
+		if n.Style&yaml.FlowStyle != 0 {
+			key, value = splitCompact(key, value)
 		}
 		switch {
 		case n.Content[i].Tag == "!!merge":

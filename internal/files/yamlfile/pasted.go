@@ -7,8 +7,6 @@ import (
 	"slices"
 	"sort"
 	"strings"
-
-	"github.com/musterhq/muster/internal/files/textfile"
 )
 
 // This file recognizes what a web page, a chat or a merge leaves in a file. All of it is valid
@@ -21,7 +19,7 @@ func Explain(data []byte, err error) error {
 	if err == nil {
 		return nil
 	}
-	if _, syntax := parseDocument(data); syntax != nil {
+	if _, syntax := parseLenient(data); syntax != nil {
 		return err // Parse has explained it
 	}
 
@@ -33,7 +31,7 @@ func Explain(data []byte, err error) error {
 
 // findLeftover returns an Error for a leftover outside the values and comments of text, or nil.
 func findLeftover(text string) error {
-	text = string(textfile.Decode([]byte(text)))
+	text = strings.TrimPrefix(text, "\ufeff")
 	if line := findOutsideQuotes(text, conflictMarker); line > 0 {
 		return &Error{
 			Line: line, Problem: "the file contains a conflict marker from a merge",
@@ -66,7 +64,7 @@ var (
 func findOutsideQuotes(text string, pattern *regexp.Regexp) int {
 	const maxMatches = 10 // each costs a parse
 	for _, match := range pattern.FindAllStringIndex(text, maxMatches) {
-		_, err := parseDocument([]byte(text[:match[0]]))
+		_, err := parseStrict([]byte(text[:match[0]]))
 		if e := (*Error)(nil); !errors.As(err, &e) || e.Problem != unclosedQuote {
 			return 1 + strings.Count(text[:match[1]], "\n")
 		}
@@ -84,12 +82,12 @@ func findMisplacedSpace(text string) int {
 		return 0
 	}
 
-	meant, remaining := parseDocument([]byte(plain))
+	meant, remaining := parseLenient([]byte(plain))
 	lines := strings.SplitAfter(text, "\n")
 	// harms reports whether the file is worse if lines[:i+1] keep their non-breaking spaces.
 	harms := func(i int) bool {
 		mixed := strings.Join(lines[:i+1], "") + ordinarySpaces.Replace(strings.Join(lines[i+1:], ""))
-		got, err := parseDocument([]byte(mixed))
+		got, err := parseLenient([]byte(mixed))
 		if remaining != nil {
 			var first, later *Error
 			return errors.As(err, &first) && errors.As(remaining, &later) && first.Line < later.Line
@@ -101,7 +99,7 @@ func findMisplacedSpace(text string) int {
 	}
 
 	// Ordinary spaces may break the syntax, as they do before a key that must not be indented.
-	if v, err := parseDocument([]byte(text)); err == nil && remaining != nil {
+	if v, err := parseLenient([]byte(text)); err == nil && remaining != nil {
 		return v.findIndentedKey()
 	}
 	return 0

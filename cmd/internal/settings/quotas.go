@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/emptypb"
@@ -15,7 +16,6 @@ import (
 	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/files/yamlfile"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
-	"github.com/musterhq/muster/sdk"
 )
 
 var noLimits = machine.Amount{Bytes: machine.Unlimited, Keys: machine.Unlimited}
@@ -102,7 +102,9 @@ func (c Cluster) readQuotas(ctx context.Context, s *state) error {
 	var trailer metadata.MD
 	r, err := call(ctx, c, c.quota().QuotaList, new(emptypb.Empty), grpc.Trailer(&trailer))
 	if err == nil && len(trailer.Get(v3rpc.AllQuotasKey)) == 0 {
-		err = sdk.ErrPermissionDenied // only root and auditors get all quotas
+		// The list is partial, or a proxy has dropped the trailer. Those who get all quotas are those
+		// who may list users.
+		_, err = call(ctx, c, c.auth().UserList, &pb.AuthUserListRequest{})
 	}
 	s.quotas = map[string]machine.Amount{}
 	for _, q := range r.GetQuotas() {

@@ -204,3 +204,26 @@ func TestTheSettingsOfAClusterFromEtcdMatchIt(t *testing.T) {
 	ctl("", "--user=anne:pass put app/9 v9")
 	ctl(file, "apply - --check")
 }
+
+// A proxy drops the trailer with which a member says that it has listed all quotas.
+func TestSettingsHaveAllQuotasOrFailThroughAProxy(t *testing.T) {
+	t.Parallel()
+	m := startCluster(t, 1).Members[0]
+	mustCtl(t, m.Client, "quota", "set", "/app/", "--keys=10")
+	proxy := startGRPCProxy(t, "--endpoints", m.Client)
+	apply := func(args ...string) result {
+		args = append([]string{"ctl", "--endpoints", proxy, "apply", "-", "--check"}, args...)
+		return runProgram(t, nil, "version: 1\nquotas: {/app/: {keys: 10}}\nend: true\n", muster, args...)
+	}
+	if r := apply(); r.code != 0 {
+		t.Errorf("without authentication: got %+v", r)
+	}
+
+	enableAuth(t, m, "role add audit --for=auditor", "user add anne:pass", "user grant-role anne audit",
+		"user add ben:pass")
+	for user, want := range map[string]int{"root:p": 0, "anne:pass": 0, "ben:pass": 1} {
+		if r := apply("--user", user); r.code != want {
+			t.Errorf("%s: got %+v, want exit code %d", user, r, want)
+		}
+	}
+}

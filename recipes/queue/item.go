@@ -250,16 +250,23 @@ func (i *Item) ack(ctx context.Context) error {
 // has ended. It also continues after sdk.ErrNoSpace, until there is room or the consumer is closed.
 // A reason that does not fit in a request is cut to 1 KiB.
 func (i *Item) Nack(ctx context.Context, delay time.Duration, reason string) error {
+	return i.nack(ctx, delay, reason, i.c.limit)
+}
+
+// Postpone is like [Item.Nack], but never makes a dead letter. It suits a failure that the item has
+// probably not caused, such as a missing program.
+func (i *Item) Postpone(ctx context.Context, delay time.Duration, reason string) error {
+	return i.nack(ctx, delay, reason, 0)
+}
+
+func (i *Item) nack(ctx context.Context, delay time.Duration, reason string, limit int) error {
 	i.end(ErrSettled)
-	s, limit := i.state, i.c.limit
+	s := i.state
 	s.reason = reason
 	if reason == hold.ConnectionClosed {
 		// A process that dies closes the connections of all its items, which must not return together.
 		s.loseWorker(reason)
 		delay += hold.SpreadDelay(rand.IntN(hold.SpreadSlots), s.losses)
-	}
-	if hold.IsBlameless(ctx) {
-		limit = 0
 	}
 	requeue := func(ctx context.Context) error { return i.requeue(ctx, s, limit, delay) }
 	err := i.settle(ctx, &i.nacking, requeue)

@@ -78,14 +78,3 @@ func Session(ctx context.Context) *sdk.Session {
 	s, _ := ctx.Value(clientinfo.SessionKey{}).(*sdk.Session)
 	return s
 }
-
-type blamelessKey struct{}
-
-// Blameless returns a context with which a queue item's Nack never makes a dead letter. It
-// travels in the context because it differs from call to call, and Nack takes no options.
-func Blameless(ctx context.Context) context.Context {
-	return context.WithValue(ctx, blamelessKey{}, true)
-}
-
-// IsBlameless reports whether ctx comes from [Blameless].
-func IsBlameless(ctx context.Context) bool { return ctx.Value(blamelessKey{}) != nil }

@@ -231,8 +231,10 @@ func (t *queueWorker) nack(ctx context.Context, item *queue.Item, failed error) 
 	// Shells and wrappers exit with these codes if they cannot start a program. A typing error must
 	// make no dead letters. The item may be to blame too, so it must not block the others.
 	if f, ok := errors.AsType[*failure](failed); ok && (f.code == 126 || f.code == 127) && (t.forever || last) {
-		ctx, delay = hold.Blameless(ctx), max(delay, retry.Backoff{First: 10 * time.Second, Max: 5 * time.Minute}.Delay(item.Attempt-1))
-	} else if last {
+		backoff := retry.Backoff{First: 10 * time.Second, Max: 5 * time.Minute}
+		return fate, item.Postpone(ctx, max(delay, backoff.Delay(item.Attempt-1)), message(failed))
+	}
+	if last {
 		fate = deadLetter
 	}
 	return fate, item.Nack(ctx, delay, message(failed))

@@ -39,6 +39,8 @@ type Config struct {
 	PeersAuthenticated bool
 	// ClientCertAuth is set if the member requires client certificates. An export records that.
 	ClientCertAuth bool
+	// InheritedCertAuth is set if that requirement came with the CA keys. New members inherit it.
+	InheritedCertAuth bool
 
 	Node       *node.Node
 	Logger     *slog.Logger

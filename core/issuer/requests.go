@@ -200,6 +200,7 @@ func (i *Issuer) equipMember(ctx context.Context, v *machine.View, c *call) (non
 		return none, err
 	}
 	response.Member = &enroll.MemberResponse{Trust: ring.Trust(), Keys: ring.Export().Keys}
+	response.Member.ClientCertAuth = i.cfg.InheritedCertAuth
 	for _, m := range i.voters(v) {
 		response.Member.PeerURLs = append(response.Member.PeerURLs, m.PeerURLs...)
 	}

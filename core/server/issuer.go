@@ -67,6 +67,7 @@ func (s *Server) newIssuer(registry prometheus.Registerer) (err error) {
 		ManualFiles:        !c.managed.client || !c.managed.peer,
 		PeersAuthenticated: c.PeerTLS.Demands() && !slices.ContainsFunc(c.ListenPeerURLs, func(u string) bool { return !isTLS(u) }),
 		ClientCertAuth:     c.TLS.ClientAuth,
+		InheritedCertAuth:  c.hasInheritedCertAuth(),
 		OnSuccessor:        s.insight.noteSuccessor,
 		History:            s.insight.History,
 		Node:               n, Connections: connections, WireError: v3rpc.Status, Logger: s.log, Registerer: registry,

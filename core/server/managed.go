@@ -38,6 +38,7 @@ type managedState struct {
 	warnings []string
 
 	inheritedCertAuth bool // see savedSettings.InheritedCertAuth
+	certAuthGiven     bool // a flag decides whether clients need a certificate
 }
 
 func (c *Config) addManagedFlags(fs *pflag.FlagSet) {
@@ -84,8 +85,9 @@ func (c *Config) Prepare() error {
 	if !hasKeyring && !hasData {
 		saved, err = nil, nil // the first start was interrupted before it took effect
 	}
-	if c.managed.inheritedCertAuth = saved != nil && saved.InheritedCertAuth; c.managed.inheritedCertAuth {
-		c.keepClientCertAuth()
+	c.managed.certAuthGiven = c.isSet("client-cert-auth") || c.isSet("client-cert-optional") || c.TLS.ClientOptional
+	if saved != nil && saved.InheritedCertAuth {
+		c.inheritClientCertAuth()
 	}
 	byFlags := c.flagsSuffice(saved, hasKeyring)
 	if saved != nil && saved.Provisional && (byFlags || !hasData) {

@@ -107,6 +107,14 @@ func (c *Config) enroll(ctx context.Context) (*keyring.Keyring, error) {
 		return nil, fmt.Errorf("the cluster's only peer URL, %s, is also this member's: set --initial-advertise-peer-urls", strings.Join(c.InitialAdvertisePeerURLs, ","))
 	}
 	c.managed.saved.Peers = c.Join
+	// The settings are saved before the keys, so no start has the keys without the requirement.
+	if result.Member.ClientCertAuth && c.managed.client {
+		c.inheritClientCertAuth()
+		if !c.managed.certAuthGiven {
+			c.Logger.Info("clients need a certificate, as before the cluster was restored; " +
+				"--client-cert-auth=false lifts that")
+		}
+	}
 	if err := c.saveSettings(); err != nil {
 		return nil, err
 	}

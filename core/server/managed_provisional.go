@@ -17,6 +17,9 @@ import (
 func (c *Config) SaveRestored() error {
 	old, _ := loadSettings(c.keyringDir())
 	if old != nil && !old.Provisional {
+		if old.ClientCertAuth {
+			return InheritClientCertAuth(c.dataDir())
+		}
 		return nil
 	}
 	s := &savedSettings{Provisional: true, InheritedCertAuth: old.requiresClientCert()}

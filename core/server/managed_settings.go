@@ -41,7 +41,7 @@ type savedSettings struct {
 	PeerResolved   bool `json:"peer_resolved,omitempty"`
 	ClientCertAuth bool `json:"client_cert_auth,omitempty"`
 	// InheritedCertAuth is set if the requirement came with the CA keys. It then also applies to a
-	// start that ignores the other provisional settings.
+	// start that ignores the other provisional settings, and to the members that enroll here.
 	InheritedCertAuth bool `json:"inherited_cert_auth,omitempty"`
 	// Peers lists the peer URLs of the other members.
 	Peers []string `json:"peers,omitempty"`
@@ -106,7 +106,7 @@ func (c *Config) saveSettings() error {
 		s = &savedSettings{Provisional: true}
 	}
 	s.Name, s.memberURLs, s.ClientCertAuth, s.Founding = c.Name, c.urls(), c.TLS.ClientAuth, c.managed.founding
-	s.InheritedCertAuth = c.managed.inheritedCertAuth && c.TLS.ClientAuth
+	s.InheritedCertAuth = c.hasInheritedCertAuth()
 	return s.save(c.keyringDir())
 }
 

@@ -58,6 +58,8 @@ type MemberResponse struct {
 	Trust    Trust    `json:"trust"`
 	Keys     [][]byte `json:"keys"` // the private keys of the trusted CAs, in PKCS #8 form
 	PeerURLs []string `json:"peer_urls"`
+	// ClientCertAuth is set if the requirement of client certificates came with the CA keys.
+	ClientCertAuth bool `json:"client_cert_auth,omitempty"`
 }
 
 // A Refusal is the reason why a request failed. Its message includes the remedy.

@@ -85,7 +85,11 @@ func (v *invocation) resetKeys(dir string, old *enroll.Trust, file string, to ag
 		return err
 	}
 	ring.Trust.Exported = certclock.Now().UnixNano()
-	ring.ClientCertAuth = server.RequiresClientCert(dir)
+	if ring.ClientCertAuth = server.RequiresClientCert(dir); ring.ClientCertAuth {
+		if err := server.InheritClientCertAuth(dir); err != nil {
+			return err
+		}
+	}
 	err = agefile.Create(file, to, func(w io.Writer) error {
 		return json.NewEncoder(w).Encode(keyExport{exportFormat, exportVersion, ring})
 	})

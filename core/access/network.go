@@ -1,16 +1,18 @@
 package access
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
+	"strings"
 	"sync/atomic"
 )
 
 // One rule guards every listener that leads to the store, unless --allow-insecure is set:
 //
-//  1. On a network address, it needs TLS. A program checks that before it starts: [CheckListener].
+//  1. On a network address, it needs TLS. A program checks that before it starts: [RefusePlain].
 //  2. While authentication is disabled, it refuses remote clients without a verified certificate.
 //     Authentication can be disabled at any time, so this is checked for each call, and [Guard]
 //     ends the connections whose calls were admitted earlier.
@@ -28,15 +30,22 @@ func IsRemote(c net.Conn) bool {
 	return ok && !from.IP.IsLoopback()
 }
 
-// CheckListener returns an error if a listener would serve the network without TLS. name is its
-// flag and address, and useTLS tells the operator how to turn TLS on.
-func CheckListener(name string, local, secure, allowInsecure bool, useTLS string) error {
-	if local || secure || allowInsecure {
+// RefusePlain returns the error for listeners that would serve the network without TLS, or nil if
+// there are none. Each is a flag and an address. remedy tells the operator what to do.
+func RefusePlain(listeners []string, remedy string) error {
+	if len(listeners) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%s is not a loopback address, so passwords and data would cross the network unencrypted: "+
-		"%s, listen on 127.0.0.1, or set --allow-insecure", name, useTLS)
+	problem := "is not a loopback address"
+	if len(listeners) > 1 {
+		problem = "are not loopback addresses"
+	}
+	return fmt.Errorf("%s %s, so passwords and data would cross the network unencrypted: %s",
+		strings.Join(listeners, " and "), problem, remedy)
 }
+
+// OrInsecure completes the remedy for [RefusePlain] that turns TLS on.
+const OrInsecure = ", listen on 127.0.0.1, or set --allow-insecure"
 
 // AuthDisabled returns the error with which a port refuses a remote client while authentication is
 // disabled. program serves that port, and its flag caFlag makes the port verify certificates.
@@ -51,6 +60,17 @@ var (
 	ErrAuthDisabled      = AuthDisabled("the member", "member", "trusted-ca-file")
 	ErrProxyAuthDisabled = AuthDisabled("the proxy", "proxy", "trusted-ca-file (agent: --etcd-trusted-ca-file)")
 )
+
+// ErrLockout refuses to disable authentication for a client that only a login admits.
+var ErrLockout = errors.New("authentication stays enabled, because this client has no certificate and would be " +
+	"locked out: use a client certificate or a member's http:// loopback address, " +
+	"or start the member or proxy with --allow-insecure and without a trusted CA file")
+
+// NeedsLogin reports whether ctx belongs to an HTTP request whose client only a login admits.
+func NeedsLogin(ctx context.Context) bool {
+	c, ok := ctx.Value(connKey{}).(*Conn)
+	return ok && c.NeedsLogin
+}
 
 // AdmitWithoutCertificate returns an error if a call that only a login could justify arrives while
 // authentication is disabled. conn may be nil. relayed reports whether a proxy has marked the call

@@ -16,23 +16,44 @@ import (
 
 // validateExposure returns an error for each setting that would open the store to the network.
 func (c *Config) validateExposure() (errs []error) {
-	for _, l := range c.storeListeners() {
-		errs = append(errs, access.CheckListener(l.String(), isLocalURL(l.url), isTLS(l.url), c.AllowInsecure,
-			"use https with certificates ('muster pki init' and 'muster pki issue' create them)"))
-	}
-	// Users and roles do not apply to peers, each of which can read and write all data.
-	if !c.AllowInsecure && !c.PeerTLS.Demands() && c.JoinTokenFile == "" {
-		if i := slices.IndexFunc(c.ListenPeerURLs, func(u string) bool { return isTLS(u) && !isLocalURL(u) }); i >= 0 {
-			errs = append(errs, fmt.Errorf("--listen-peer-urls %s would accept anyone as a member: "+
-				"set --peer-trusted-ca-file or --join-token-file on all members, or set --allow-insecure",
-				c.ListenPeerURLs[i]))
-		}
+	if !c.AllowInsecure {
+		errs = append(errs, c.checkEncrypted(), c.checkPeersAuthenticated())
 	}
 	if clients := c.tlsSides()[0]; c.TLS.ClientAuth && len(clients.secure) == 0 && !c.TolerateUnusedClientAuth {
 		errs = append(errs, fmt.Errorf("--client-cert-auth: no client is asked for a certificate on %s: "+
 			"change the URL to https://, or set --client-cert-auth=false", strings.Join(clients.plain, " and ")))
 	}
 	return errs
+}
+
+// secureTogether is the remedy for the peer listener of a member that has data.
+const secureTogether = "set --allow-insecure now, because a member that changes its peer settings alone is cut off " +
+	"from any others; later, %s on all members together, as " + peersPage + " shows"
+
+const peersPage = "docs/operate/members.md#secure-the-peers"
+
+func (c *Config) checkEncrypted() error {
+	remedy := "use https with certificates ('muster pki init' and 'muster pki issue' create them)" + access.OrInsecure
+	isPlain := func(u string) bool { return !isTLS(u) && !isLocalURL(u) }
+	if slices.ContainsFunc(c.ListenPeerURLs, isPlain) && c.hasData() {
+		remedy = fmt.Sprintf(secureTogether, "use https")
+	}
+	return access.RefusePlain(c.Exposed(), remedy)
+}
+
+// checkPeersAuthenticated returns an error if anyone on the network could connect as a member. Users
+// and roles do not apply to peers, each of which can read and write all data.
+func (c *Config) checkPeersAuthenticated() error {
+	i := slices.IndexFunc(c.ListenPeerURLs, func(u string) bool { return isTLS(u) && !isLocalURL(u) })
+	if i < 0 || c.PeerTLS.Demands() || c.JoinTokenFile != "" {
+		return nil
+	}
+	const authenticate = "set --peer-trusted-ca-file or --join-token-file"
+	remedy := authenticate + " on all members, or set --allow-insecure"
+	if c.hasData() {
+		remedy = fmt.Sprintf(secureTogether, authenticate)
+	}
+	return fmt.Errorf("--listen-peer-urls %s would accept anyone as a member: %s", c.ListenPeerURLs[i], remedy)
 }
 
 // A storeListener is a listen URL that leads to the store. Metrics listeners do not.
@@ -74,9 +95,9 @@ var errNoClientAuth = errors.New("--client-cert-auth: a new cluster that is reac
 	"authenticate its clients: set this flag with --trusted-ca-file, or set --initial-root-password-file, " +
 	"or set --allow-insecure")
 
-// checkBootstrap returns errNoClientAuth if a new cluster would have to refuse all of its network
-// clients. Any other member learns only from its data whether authentication is enabled.
-func (c *Config) checkBootstrap() error {
+// CheckBootstrap returns the error of [Open] for a new cluster that would have to refuse all of its
+// network clients. Any other member learns only from its data whether authentication is enabled.
+func (c *Config) CheckBootstrap() error {
 	if !c.FoundsNow() {
 		return nil
 	}

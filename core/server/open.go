@@ -48,7 +48,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	if err := cfg.findAddress(ctx); err != nil {
 		return nil, err
 	}
-	if err := cfg.checkBootstrap(); err != nil {
+	if err := cfg.CheckBootstrap(); err != nil {
 		return nil, config.Invalid(err)
 	}
 	if !cfg.FoundsNow() {

@@ -41,7 +41,7 @@ func TestNewClusterOnANetworkRequiresClientAuth(t *testing.T) {
 	cfg.DataDir = t.TempDir()
 	cfg.ListenClientURLs = []string{"https://192.0.2.1:2379"}
 	cfg.TLS.Auto = true
-	if err := cfg.checkBootstrap(); err == nil || !strings.Contains(err.Error(), "--client-cert-auth") {
+	if err := cfg.CheckBootstrap(); err == nil || !strings.Contains(err.Error(), "--client-cert-auth") {
 		t.Errorf("TLS without client authentication: %v", err)
 	}
 	for name, change := range map[string]func(*Config){
@@ -52,7 +52,7 @@ func TestNewClusterOnANetworkRequiresClientAuth(t *testing.T) {
 	} {
 		c := cfg
 		change(&c)
-		if err := c.checkBootstrap(); err != nil {
+		if err := c.CheckBootstrap(); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -61,7 +61,8 @@ func TestNewClusterOnANetworkRequiresClientAuth(t *testing.T) {
 		"\xff\xfep\x00w": "save it as UTF-8", "p\xe4ssword": "not valid UTF-8: save it as UTF-8",
 	} {
 		cfg.InitialRootPasswordFile = passwordFile(t, content)
-		if err := cfg.checkBootstrap(); err == nil || !strings.Contains(err.Error(), cfg.InitialRootPasswordFile) || !strings.Contains(err.Error(), want) {
+		if err := cfg.CheckBootstrap(); err == nil || !strings.Contains(err.Error(), cfg.InitialRootPasswordFile) ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", content, err, want)
 		}
 	}
@@ -178,7 +179,7 @@ func TestIneffectiveTLSSettingsWarn(t *testing.T) {
 	// Requiring certificates does not protect a listener without TLS.
 	cfg := Default()
 	cfg.DataDir, cfg.TLS, cfg.ListenClientURLs = t.TempDir(), files, []string{"http://192.0.2.1:2379"}
-	if err := cfg.checkBootstrap(); !errors.Is(err, errNoClientAuth) {
+	if err := cfg.CheckBootstrap(); !errors.Is(err, errNoClientAuth) {
 		t.Errorf("a new cluster without client authentication: %v", err)
 	}
 }

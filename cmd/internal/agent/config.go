@@ -81,7 +81,8 @@ func newConfig(parts ...part) *settings {
 	c.access.AddFlags(f)
 	c.access.Said = "--cacert, --cert and --key"
 	f.BoolVar(&c.allowInsecure, allowInsecureFlag, false, "let --consul-listen, --etcd-listen and --gateway-listen "+
-		"serve other hosts and containers without TLS, and also while the cluster has authentication disabled")
+		"serve other hosts and containers without TLS, and also while the cluster has authentication disabled; "+
+		"the --etcd-listen of an agent that is enrolled or has --cert still needs --etcd-trusted-ca-file")
 	c.enroll.declare(f)
 	c.callers.declare(f)
 	c.schema.section("store", &c.store)

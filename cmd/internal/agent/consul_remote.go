@@ -52,6 +52,7 @@ func (r *remoteAccess) validate(c *settings, listen []string) error {
 	case r.tls.Used() && !slices.ContainsFunc(listen, r.usesTLS):
 		fail("--consul-cert-file is set, but no address would use it: add --consul-listen https://HOST:PORT")
 	}
+	var plain []string
 	for _, address := range listen {
 		network, bare := splitAddress(strings.TrimPrefix(address, "https://"))
 		switch _, _, err := net.SplitHostPort(bare); {
@@ -59,11 +60,12 @@ func (r *remoteAccess) validate(c *settings, listen []string) error {
 			fail("--consul-listen %q is not an address: use the form 127.0.0.1:PORT or unix:PATH", address)
 		case r.usesTLS(address) && !r.tls.Used():
 			fail("--consul-listen %q needs --consul-cert-file and --consul-key-file", address)
-		default:
-			errs = append(errs, c.checkListener("consul-listen", address, r.usesTLS(address),
-				"use https:// with --consul-cert-file and --consul-key-file"))
+		case !r.usesTLS(address):
+			plain = append(plain, address)
 		}
 	}
+	const useTLS = "use https:// with --consul-cert-file and --consul-key-file"
+	errs = append(errs, c.checkPlain("consul-listen", plain, useTLS))
 	r.defaultFor = nil
 	for _, text := range r.networks {
 		network, err := parseNetwork(text)

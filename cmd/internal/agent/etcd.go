@@ -33,7 +33,8 @@ type etcdPart struct {
 func (p *etcdPart) declare(s *schema) {
 	f := s.flags
 	f.StringSliceVar(&p.listen, "etcd-listen", nil, "addresses on which to serve etcd's v3 API: "+
-		"host:port or unix:PATH; an address other than loopback needs TLS and authentication, or --allow-insecure")
+		"host:port or unix:PATH; an address other than loopback needs TLS and authentication, or --allow-insecure; "+
+		"if the agent is enrolled or has --cert, it always needs --etcd-trusted-ca-file")
 	f.StringSliceVar(&p.prefixes, "etcd-prefixes", nil, "key prefixes to cache in memory and on disk, for serializable reads that work while the cluster is unreachable; the agent must be allowed to read them")
 	f.StringVar(&p.advertise, "etcd-advertise-client-url", "", "client URL to report in member lists, so that clients that sync their endpoints keep using the agent")
 	f.IntVar(&p.maxRequestBytes, "etcd-max-request-bytes", 2<<20, "maximum size of a request to the etcd endpoint, in bytes; the members' --max-request-bytes also applies")
@@ -64,6 +65,7 @@ func (p *etcdPart) validate(c *settings) error {
 		return fmt.Errorf("the etcd endpoint's maximum request size is %d bytes: use at least 1KiB", p.maxRequestBytes)
 	}
 	errs := []error{p.tls.Validate(prefix)}
+	var plain []string
 	for _, address := range p.listen {
 		bare := strings.TrimPrefix(address, "https://")
 		switch {
@@ -75,14 +77,14 @@ func (p *etcdPart) validate(c *settings) error {
 			errs = append(errs, fmt.Errorf("--%s %q is also in --endpoints, so the agent would call itself: set --endpoints to the members' addresses", listen, address))
 		case !p.asGRPCProxy && (c.access.Cert != "" || c.enroll.stored != nil) && p.tls.CA == "" && isExposed(address):
 			errs = append(errs, fmt.Errorf("--%s %q would let other hosts reach the cluster without a client certificate: "+
-				"use a loopback address, or add --%strusted-ca-file", listen, address, prefix))
-		default:
-			secure := p.tls.Used() && !strings.HasPrefix(address, "http://")
-			useTLS := fmt.Sprintf("use https:// with --%[1]scert-file and --%[1]skey-file", prefix)
-			errs = append(errs, c.checkListener(listen, address, secure, useTLS))
+				"use a loopback address, or add --%[3]strusted-ca-file with --%[3]scert-file and --%[3]skey-file",
+				listen, address, prefix))
+		case !p.tls.Used() || strings.HasPrefix(address, "http://"):
+			plain = append(plain, address)
 		}
 	}
-	return errors.Join(errs...)
+	useTLS := fmt.Sprintf("use https:// with --%[1]scert-file and --%[1]skey-file", prefix)
+	return errors.Join(append(errs, c.checkPlain(listen, plain, useTLS))...)
 }
 
 // sameSocket reports whether the endpoint refers to the given listening address. It does not

@@ -25,10 +25,15 @@ func isExposed(address string) bool {
 	return network != "unix" && !access.IsLocalHost(host)
 }
 
-// checkListener returns an error if a flag's address would serve the network without TLS.
-func (c *settings) checkListener(flag, address string, secure bool, useTLS string) error {
-	name := fmt.Sprintf("--%s %q", flag, address)
-	return access.CheckListener(name, !isExposed(address), secure, c.allowInsecure, useTLS)
+// checkPlain returns an error if any of a flag's addresses without TLS would serve the network.
+func (c *settings) checkPlain(flag string, plain []string, useTLS string) error {
+	var exposed []string
+	for _, address := range plain {
+		if isExposed(address) && !c.allowInsecure {
+			exposed = append(exposed, fmt.Sprintf("--%s %q", flag, address))
+		}
+	}
+	return access.RefusePlain(exposed, useTLS+access.OrInsecure)
 }
 
 // needsLogins reports whether a port can serve its remote callers only if authentication is enabled.

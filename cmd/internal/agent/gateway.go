@@ -66,8 +66,10 @@ func (p *gatewayPart) checkEndpoints(c *settings, endpoints []string) error {
 		// The agent's own TLS settings apply to an endpoint without a scheme.
 		return !strings.HasPrefix(e, "https://") && (strings.Contains(e, "://") || c.access.CA == "")
 	}
-	return c.checkListener(p.flag(), p.listen, !slices.ContainsFunc(endpoints, isPlain),
-		"use only https:// endpoints")
+	if !slices.ContainsFunc(endpoints, isPlain) {
+		return nil
+	}
+	return c.checkPlain(p.flag(), []string{p.listen}, "use only https:// endpoints")
 }
 
 func (p *gatewayPart) start(ctx context.Context, a *agent) error {
@@ -78,13 +80,18 @@ func (p *gatewayPart) start(ctx context.Context, a *agent) error {
 	if err != nil {
 		return err
 	}
-	l, err := a.listen(p.flag(), p.listen)
-	if err != nil {
-		return err
-	}
 	proxy := &tcpproxy.Proxy{Endpoints: members, RetryDelay: p.retry, Logger: a.log}
 	if !a.cfg.allowInsecure {
 		proxy.IsRemote = access.IsRemote
+		if isExposed(p.listen) {
+			if err := proxy.CheckRemote(ctx); err != nil {
+				return fmt.Errorf("--endpoints: %w", err)
+			}
+		}
+	}
+	l, err := a.listen(p.flag(), p.listen)
+	if err != nil {
+		return err
 	}
 	if a.identity != nil && p.domain == "" {
 		proxy.Current = func() []string {

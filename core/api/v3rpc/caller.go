@@ -36,7 +36,20 @@ func (g *guard) authorize(ctx context.Context, m *method) (context.Context, erro
 		}
 		g.log.Warn(message, "call", m.full, "by", access.From(ctx).User, "from", g.carrier.remote(ctx), "error", err)
 	}
+	if err == nil && m.full == pb.Auth_AuthDisable_FullMethodName && needsLogin(ctx) {
+		return ctx, status.Error(codes.FailedPrecondition, "muster: "+access.ErrLockout.Error())
+	}
 	return ctx, err
+}
+
+// needsLogin reports whether the caller is served only while authentication is enabled.
+func needsLogin(ctx context.Context) bool {
+	if p, ok := peer.FromContext(ctx); ok {
+		if from, direct := p.Addr.(origin); direct && from.Conn.NeedsLogin {
+			return true
+		}
+	}
+	return relayed.NeedsLogin(ctx)
 }
 
 // usesLastKnown reports whether a method authenticates against the last known users. These methods
@@ -228,6 +241,9 @@ func (c carrier) pack(ctx context.Context) context.Context {
 	}
 	if !access.HasCaller(ctx) {
 		return ctx
+	}
+	if access.NeedsLogin(ctx) {
+		ctx = metadata.AppendToOutgoingContext(ctx, relayed.NeedsLoginKey, "1")
 	}
 	caller := access.From(ctx)
 	packed := strconv.FormatUint(caller.Revision, 10) + " " + caller.User

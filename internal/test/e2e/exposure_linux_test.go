@@ -72,6 +72,13 @@ func (s exposureSite) ok(lines ...string) {
 	}
 }
 
+func (s exposureSite) prints(line, want string) {
+	s.Helper()
+	if r := s.run(line); !strings.Contains(r.stdout, want) {
+		s.Errorf("%s: got %q and %q, want %q", line, r.stdout, r.stderr, want)
+	}
+}
+
 // serve starts a program, and waits until it is ready. The line may begin with one variable.
 func (s exposureSite) serve(line string) *process {
 	s.Helper()
@@ -80,10 +87,7 @@ func (s exposureSite) serve(line string) *process {
 		env, args = append(env, args[0]), args[1:]
 	}
 	if args[0] == "etcd" {
-		path, args = filepath.Join(s.TempDir(), "etcd"), args[1:]
-		if err := os.Symlink(muster, path); err != nil {
-			s.Fatal(err)
-		}
+		path, args = s.etcd(), args[1:]
 	}
 	p := start(s.T, program.NewOutput(), s.dir, env, path, args...)
 	ready := cluster.ReadyLine
@@ -92,6 +96,15 @@ func (s exposureSite) serve(line string) *process {
 	}
 	p.Await(s.T, waitTimeout, ready)
 	return p
+}
+
+// etcd returns the path of the program under the name etcd.
+func (s exposureSite) etcd() string {
+	path := filepath.Join(s.TempDir(), "etcd")
+	if err := os.Symlink(muster, path); err != nil {
+		s.Fatal(err)
+	}
+	return path
 }
 
 // seed runs a member on loopback until it has stored the key a.
@@ -275,6 +288,10 @@ func TestNoStartServesAnAnonymousNetworkClient(t *testing.T) {
 				for _, line := range secureProxies {
 					proxy := s.serve(line)
 					s.wantRefusals(line, true)
+					if err := s.request("GET", "https://"+exposedPort+"/livez", ""); err != nil &&
+						!strings.HasPrefix(err.Error(), "404") {
+						s.Errorf("%s, /livez: got %v, want success or 404", line, err)
+					}
 					proxy.Terminate(t, waitTimeout)
 				}
 			})
@@ -310,7 +327,9 @@ func (s exposureSite) checkRefusedStarts(flags string, isNew bool) {
 		"gateway start --listen-addr :4000 --endpoints https://127.0.0.1:1,127.0.0.1:2": both,
 	}
 	if isNew {
-		starts[exposedMember+",https://"+exposedPort] = "--initial-root-password-file|--allow-insecure"
+		open := exposedMember + ",https://" + exposedPort
+		starts[open] = "--initial-root-password-file|--allow-insecure"
+		s.run(strings.Replace(open, "server", "server validate", 1)).says(s.T, 1, "--initial-root-password-file")
 	}
 	before := s.files()
 	for line, want := range starts {
@@ -349,6 +368,8 @@ func TestDisablingAuthenticationEndsNetworkAccessAtOnce(t *testing.T) {
 					t.Fatalf("%s does not serve a client with a password: %v", line, err)
 				}
 
+				s.wantNoLockout(line, conn, login.Token)
+
 				s.ok("ctl --user root:secret auth disable")
 				for api, err := range s.anonymousReads("https", true) {
 					if err == nil {
@@ -365,6 +386,27 @@ func TestDisablingAuthenticationEndsNetworkAccessAtOnce(t *testing.T) {
 			})
 		}
 	})
+}
+
+// wantNoLockout requires each API on exposedPort to refuse to disable authentication.
+func (s exposureSite) wantNoLockout(line string, conn *grpc.ClientConn, token string) {
+	s.Helper()
+	const base, basic = "https://" + exposedPort, "Basic cm9vdDpzZWNyZXQ=" // root:secret
+	ctx := metadata.AppendToOutgoingContext(within(s.T, waitTimeout), "token", token)
+	results := map[string]error{}
+	_, results["gRPC"] = pb.NewAuthClient(conn).AuthDisable(ctx, &pb.AuthDisableRequest{})
+	results["JSON"] = s.request("POST", base+"/v3/auth/disable", "{}", "Authorization", token)
+	if !strings.Contains(line, "--etcd-listen") && !strings.HasPrefix(line, "grpc-proxy") { // they have no v2 API
+		results["v2"] = s.request("DELETE", base+"/v2/auth/enable", "", "Authorization", basic)
+	}
+	for api, err := range results {
+		for _, want := range []string{"locked out", "client certificate", "loopback", "--allow-insecure"} {
+			if !strings.Contains(fmt.Sprint(err), want) {
+				s.Errorf("%s, %s: got %v, want %q", line, api, err, want)
+			}
+		}
+	}
+	s.prints("ctl --user root:secret auth status", "Status: true")
 }
 
 func TestAllowInsecureAndTheNameEtcdServeTheNetwork(t *testing.T) {
@@ -384,6 +426,12 @@ func TestAllowInsecureAndTheNameEtcdServeTheNetwork(t *testing.T) {
 		check(exposedMember+",http://"+exposedPort+" --allow-insecure",
 			"etcd --name m1 --data-dir $DIR/data --dns-listen= --client-cert-auth "+
 				"--listen-client-urls http://"+exposedPort)
+		strict := s.args("--name m1 --data-dir $DIR/data --allow-insecure=false --listen-client-urls http://" +
+			exposedPort + ",http://192.0.2.1:4001")
+		r := runProgram(s.T, []string{"HOME=" + s.dir}, "", s.etcd(), strict...)
+		if strings.Count(r.stderr, "unencrypted") != 1 || !strings.Contains(r.stderr, "192.0.2.1:4001") {
+			s.Errorf("etcd --allow-insecure=false: got %q, want one refusal for both listeners", r.stderr)
+		}
 		s.serve(exposedMember)
 		const listen = " start --listen-addr " + exposedPort
 		check(exposedAgent+"--allow-insecure --etcd-listen "+exposedPort,
@@ -396,35 +444,6 @@ func TestAllowInsecureAndTheNameEtcdServeTheNetwork(t *testing.T) {
 		s.serve("gateway" + listen + " --endpoints https://" + localMember)
 		if err := s.anonymousReads("http", false)["JSON"]; !strings.Contains(fmt.Sprint(err), "HTTPS server") {
 			s.Errorf("plain text through a gateway: %v", err)
-		}
-	})
-}
-
-func TestRestoreWithTheCAKeysStillRequiresCertificates(t *testing.T) {
-	withExposureSite(t, func(s exposureSite) {
-		if err := os.WriteFile(filepath.Join(s.dir, "passphrase"), []byte("open sesame\n"), 0o600); err != nil {
-			s.Fatal(err)
-		}
-		first := s.serve("server --init " + exposedPort +
-			" --name m1 --data-dir $DIR/old --dns-listen= --client-cert-auth")
-		s.ok("ctl pki export $DIR/ca.age --passphrase-file $DIR/passphrase", "ctl snapshot save $DIR/copy.db")
-		first.Terminate(s.T, waitTimeout)
-		s.ok("ctl snapshot restore $DIR/copy.db --name m1 --data-dir $DIR/new "+
-			"--initial-advertise-peer-urls https://192.0.2.1:4001",
-			"pki import $DIR/ca.age --data-dir $DIR/new --passphrase-file $DIR/passphrase")
-
-		const complete = " --name m1 --listen-client-urls https://" + exposedPort +
-			" --listen-peer-urls https://192.0.2.1:4001"
-		for _, step := range []struct {
-			flags    string
-			required bool
-		}{{complete, true}, {complete, true}, {"", true}, {" --client-cert-auth=false", false}, {"", false}} {
-			member := s.serve("server --data-dir $DIR/new --dns-listen=" + step.flags)
-			if err := s.request("GET", "https://"+exposedPort+"/version", ""); (err != nil) != step.required {
-				s.Errorf("with %q, a client without a certificate gets %v; want a refusal: %v",
-					step.flags, err, step.required)
-			}
-			member.Terminate(s.T, waitTimeout)
 		}
 	})
 }

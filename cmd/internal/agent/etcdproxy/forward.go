@@ -37,9 +37,8 @@ func (p *Proxy) handle(_ any, s grpc.ServerStream) error {
 	if strings.HasPrefix(method, "/grpc.health.v1.Health/") {
 		return p.serveHealth(s, method)
 	}
-	// A login must reach a member, whose answer lets a client with a password go on to the real cause.
-	if c.needsLogin && method != pb.Auth_Authenticate_FullMethodName && method != pb.Auth_AuthStatus_FullMethodName {
-		if err := p.admit(s.Context()); err != nil {
+	if c.needsLogin {
+		if err := p.admitCall(s.Context(), method); err != nil {
 			return err
 		}
 	}

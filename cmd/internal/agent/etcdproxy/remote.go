@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -28,9 +29,25 @@ func (p *Proxy) admit(ctx context.Context) error {
 	return nil
 }
 
+// admitCall is like admit for a gRPC call.
+func (p *Proxy) admitCall(ctx context.Context, method string) error {
+	// A login must reach a member, whose answer lets a client with a password go on to the real cause.
+	if method == pb.Auth_Authenticate_FullMethodName || method == pb.Auth_AuthStatus_FullMethodName {
+		return nil
+	}
+	err := p.admit(ctx)
+	if err == nil && method == pb.Auth_AuthDisable_FullMethodName {
+		return status.Error(codes.FailedPrecondition, "muster: "+access.ErrLockout.Error())
+	}
+	return err
+}
+
+// memberProbes are the health checks that only members serve. A proxy answers them with 404.
+var memberProbes = []string{"/livez", "/readyz"}
+
 // admitHTTP is like admit for a request. If it returns false, it has responded.
 func (p *Proxy) admitHTTP(w http.ResponseWriter, q *http.Request) bool {
-	if slices.Contains(monitoringPaths, q.URL.Path) {
+	if slices.Contains(monitoringPaths, q.URL.Path) || slices.Contains(memberProbes, q.URL.Path) {
 		return true
 	}
 	q.Header.Set(relaymark.NeedsLoginKey, "1")

@@ -84,12 +84,12 @@ machine gets full access.`,
 			if _, err := v.open(ctx); err != nil {
 				return err
 			}
-			// The warning comes first, because a client without a certificate loses its connection.
-			if v.issuesCertificates(ctx) {
-				v.notef(warningUnconfined)
-			}
+			enrolls := v.issuesCertificates(ctx)
 			if _, err := callAuth(ctx, v, pb.AuthClient.AuthDisable, &pb.AuthDisableRequest{}); err != nil {
 				return err
+			}
+			if enrolls {
+				v.notef(warningUnconfined)
 			}
 			_, err := fmt.Fprintln(v.out, "Authentication Disabled")
 			return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -297,6 +298,10 @@ func unavailableAdvice(err error, g *globals) string {
 	if i := strings.LastIndex(text, "etcdserver: "); i >= 0 {
 		return fmt.Sprintf("the last error from %s was %q, and the request did not succeed within %v; see 'endpoint status' and the members' logs", where, text[i:], g.commandTimeout)
 	}
+	noPreface := adviceClosedEarly
+	if slices.ContainsFunc(g.endpoints, g.isPlaintext) {
+		noPreface = adviceNoPlaintext
+	}
 	for _, a := range []struct{ match, advice string }{
 		{"tls: expired certificate", "the client certificate (--cert) has expired: renew it"},
 		{"tls: unknown certificate authority", "the member does not trust the CA of the client certificate: set --cert to a certificate issued by a trusted CA"},
@@ -308,7 +313,7 @@ func unavailableAdvice(err error, g *globals) string {
 		{"certificate is not valid for any", "the member's certificate is not valid for the host in --endpoints"},
 		{"first record does not look like a TLS handshake", "the endpoint does not use TLS: use http:// in --endpoints"},
 		{"looked like an HTTP/1.1 header", "the endpoint speaks only HTTP/1.1 and may be a member's peer port (usually 2380); specify a client URL (usually port 2379)"},
-		{"error reading server preface", adviceNoPlaintext},
+		{"error reading server preface", noPreface},
 	} {
 		if strings.Contains(text, a.match) {
 			return a.advice
@@ -322,6 +327,18 @@ func unavailableAdvice(err error, g *globals) string {
 		"run 'endpoint status', check the addresses and schemes (http or https) in --endpoints, or raise --command-timeout",
 		where, g.commandTimeout)
 }
+
+// isPlaintext reports whether ctl connects to an endpoint without TLS.
+func (g *globals) isPlaintext(endpoint string) bool {
+	if scheme, _, ok := strings.Cut(endpoint, "://"); ok {
+		return scheme != "https" && scheme != "unixs"
+	}
+	return !g.access().SetsTLS()
+}
+
+// adviceClosedEarly is for a connection that ends after the TLS handshake.
+const adviceClosedEarly = "the endpoint closed the connection without a response: if it is a member that has had " +
+	"no quorum since it started, start the other members, or use its loopback address; otherwise see its log"
 
 // lastCause extracts the dial error from text and returns it as " (dial ...)". It returns "" if
 // text contains no dial error.

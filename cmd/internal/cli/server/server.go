@@ -203,10 +203,14 @@ func addFlags(cfg *server.Config, p *member.Parts, fs *pflag.FlagSet) *server.Fl
 // applyEtcdDefaults selects etcd's default data directory and relaxes the security checks to match
 // etcd. It returns warnings for the settings that `muster server` would have rejected.
 func applyEtcdDefaults(cfg *server.Config, flags *server.Flags) (warnings []string) {
-	if open := cfg.Exposed(); len(open) > 0 && !cfg.AllowInsecure {
-		warnings = append(warnings, "listening without TLS, so anyone who can connect can read and write all data: "+strings.Join(open, ", "))
+	if !flags.Given("allow-insecure") {
+		cfg.AllowInsecure = true
+		if open := cfg.Exposed(); len(open) > 0 {
+			warnings = append(warnings, "listening without TLS, so anyone who can connect can read and write "+
+				"all data: "+strings.Join(open, ", "))
+		}
 	}
-	cfg.AllowInsecure, cfg.TolerateUnusedClientAuth = true, true
+	cfg.TolerateUnusedClientAuth = true
 	if !flags.Given("data-dir") {
 		cfg.DataDir = cfg.Name + ".etcd"
 	}

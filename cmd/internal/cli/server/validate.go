@@ -75,6 +75,9 @@ that the member may not use. For a YAML file, use --config-file.`,
 				dns = cmd.Flags().Lookup("dns-listen").Value.String()
 			}
 			errs = append(errs, checkHost(&host, &cfg, dns), cfg.CheckKeys(), parts.CheckDNS())
+			if !parts.Rendezvous.Enroll { // such a cluster always authenticates its clients
+				errs = append(errs, cfg.CheckBootstrap())
+			}
 		}
 		for _, w := range warnings {
 			// A start only warns about such a variable, but the setting that was meant is then missing.

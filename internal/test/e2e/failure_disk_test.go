@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -38,6 +39,24 @@ func patchFile(t *testing.T, file, text string, change func([]byte)) (offset int
 		t.Fatal(err)
 	}
 	return at
+}
+
+// endLogAt erases the batches after the one that holds text. A member writes records of its own,
+// which would prove that this batch had been synced. Package core/wal describes the format.
+func endLogAt(t *testing.T, file, text string) {
+	t.Helper()
+	const segmentHeader, batchHeader, alignment = 512, 24, 8
+	b := read(t, file)
+	end := segmentHeader
+	for at := bytes.Index(b, []byte(text)); end <= at; {
+		end += batchHeader + int(binary.LittleEndian.Uint32(b[end:]))
+		end += -end & (alignment - 1)
+	}
+
+	clear(b[end:])
+	if err := os.WriteFile(file, b, 0o600); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // killedWithLog returns a member that was killed while some acknowledged writes were only in its
@@ -98,6 +117,7 @@ func TestATornTailIsRepaired(t *testing.T) {
 			m := killedWithLog(t)
 			file := segments(t, m)[len(segments(t, m))-1]
 			// Simulate a power failure while the last record was being written.
+			endLogAt(t, file, "value-49")
 			patchFile(t, file, "value-49", tear)
 			m.Start(t)
 			requireValues(t, m, 49)

@@ -420,9 +420,6 @@ export class Client {
       const error = await this.#send('GET', `${path}?${new URLSearchParams(start)}`, options, read).catch((e) => e)
       if (failures.length > 0) throw failures[0]
       if (this.stopped.aborted) return
-      if (statusOf(error) === 400 && error.message.includes('is unknown')) {
-        throw new MusterError(400, `cursors need a newer member or agent than ${this.url}: ${error.message}`)
-      }
       if (!isTransient(error)) throw error
       if (!warned) warn(`${error}; trying again`)
       warned = true

@@ -454,8 +454,6 @@ class Client:
             except Error as error:
                 if stop():
                     return
-                if error.status == 400 and "is unknown" in str(error):
-                    raise Error(400, f"cursors need a newer member or agent than {self.url}: {error}") from None
                 if not error.transient:
                     raise
                 if not warned:

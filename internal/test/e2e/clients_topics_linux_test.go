@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"bytes"
-	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -16,7 +15,6 @@ import (
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
-	"github.com/musterhq/muster/sdk"
 )
 
 // A topicScript is a program in testdata/apps that uses the topic news.
@@ -122,23 +120,6 @@ func TestScriptsResumeBeforeTheirFirstMessage(t *testing.T) {
 	})
 }
 
-func TestScriptsReportAServerWithoutCursors(t *testing.T) {
-	t.Parallel()
-	forEachTopicScript(t, func(h topicScript) {
-		// Every release rejects the parameters that it does not know.
-		proxy := h.newProxy()
-		older := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-			q.URL.RawQuery = strings.Replace(q.URL.RawQuery, "cursor=", "later=", 1)
-			proxy.ServeHTTP(w, q)
-		}))
-		h.Cleanup(older.Close)
-
-		d := h.run(older.URL, "subscribe", "c")
-		h.expect(d, false, "")
-		d.Await(h.T, time.Minute, "cursors need a newer member or agent than "+older.URL)
-	})
-}
-
 func TestScriptsRepeatOnlyAPublishThatHadNoEffect(t *testing.T) {
 	t.Parallel()
 	forEachTopicScript(t, func(h topicScript) {
@@ -156,8 +137,6 @@ func TestScriptsRepeatOnlyAPublishThatHadNoEffect(t *testing.T) {
 				http.Error(w, `{"error":"this server is stopping"}`, http.StatusServiceUnavailable)
 			case value == "late":
 				http.Error(w, `{"error":"timed out"}`, http.StatusGatewayTimeout)
-			case value == "older":
-				http.Error(w, fmt.Sprintf(`{"error":%q}`, sdk.ErrUnknownOutcome), http.StatusTooManyRequests)
 			case value == "proxy":
 				http.Error(w, "upstream reset", http.StatusServiceUnavailable)
 			default:
@@ -166,8 +145,8 @@ func TestScriptsRepeatOnlyAPublishThatHadNoEffect(t *testing.T) {
 			}
 		}))
 		h.Cleanup(flaky.Close)
-		h.expect(h.run(flaky.URL, "publish", "lost", "late", "older", "proxy", "refused"), true,
-			"unknown lost 0, unknown late 0, unknown older 0, unknown proxy 0, published 2")
+		h.expect(h.run(flaky.URL, "publish", "lost", "late", "proxy", "refused"), true,
+			"unknown lost 0, unknown late 0, unknown proxy 0, published 2")
 
 		h.agent.Kill()
 		d := h.run(h.agentURL, "publish", "unsent")

@@ -106,12 +106,18 @@ func (l *levels) raise() {
 // still in contact. Otherwise the level is assumed.
 func (l *levels) levelOf(m membership.Member) (_ machine.Level, reported bool) {
 	speaks, reported := l.reported[m.ID]
-	switch c := l.contacts; {
+	c := l.contacts
+	neverServed := m.Name == "" && c.neverHeard(m.ID)
+	if simbug.On(simbug.LevelUnheard) {
+		neverServed = neverServed || !c.inContact(m.ID)
+	}
+
+	switch {
 	case m.ID == l.cfg.ID:
 		return l.cfg.Speaks, true
 	case reported && c.inContact(m.ID):
 		return speaks, true
-	case m.Name == "" && c.neverHeard(m.ID), simbug.On(simbug.LevelUnheard) && !c.inContact(m.ID):
+	case neverServed:
 		return l.cfg.Speaks, false
 	case c.hasListened():
 		return l.floor(), false

@@ -222,7 +222,7 @@ type EnrollmentClient interface {
 	// TrustExport returns the CAs with their keys, in PKCS #8 form. It needs authentication and TLS.
 	//
 	//	Request:  {}
-	//	Response: {"trust": Trust, "keys": [bytes]}
+	//	Response: {"trust": Trust, "keys": [bytes], "client_cert_auth"?: bool}
 	TrustExport(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
 	// TrustExported records that the caller has saved an export, given the pin of its client CA. It
 	// needs authentication.
@@ -640,7 +640,7 @@ type EnrollmentServer interface {
 	// TrustExport returns the CAs with their keys, in PKCS #8 form. It needs authentication and TLS.
 	//
 	//	Request:  {}
-	//	Response: {"trust": Trust, "keys": [bytes]}
+	//	Response: {"trust": Trust, "keys": [bytes], "client_cert_auth"?: bool}
 	TrustExport(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
 	// TrustExported records that the caller has saved an export, given the pin of its client CA. It
 	// needs authentication.

@@ -133,6 +133,6 @@ func TestARefusedDrainNamesARoleThatMayDrain(t *testing.T) {
 	drain := "curl -sS --noproxy '*' --cacert ann/ca.crt --cert ann/client.crt --key ann/client.key -X PUT " +
 		m.URL(m.Client) + "/v1/services/web/instances/h1-web/drain"
 	refusal := awaitPrinted(t, sh, drain, "permission denied")
-	sh.Run(t, paste.Command(t, strings.TrimSuffix(refusal, "\"}\n"), "muster ctl role add", "ROLE", "on-call"))
+	sh.Run(t, paste.Command(t, strings.TrimSuffix(refusal, "\"}\n"), "muster ctl role set", "ROLE", "on-call"))
 	awaitPrinted(t, sh, drain, `"state":"drain"`)
 }

@@ -21,8 +21,8 @@ func EndsWithCreator(g *enroll.Grant) bool {
 }
 
 // OrphanedTokens returns the IDs of the tokens that must be revoked, because their creator was
-// revoked or deleted. The user departed, unless it is empty, counts as such even if its name is in
-// use again.
+// revoked, replaced or deleted. The user departed, unless it is empty, counts as such even if its
+// name is in use again.
 //
 // The result includes expired tokens, so that it does not depend on a clock.
 func (s *State) OrphanedTokens(departed string) (ids []string) {
@@ -35,8 +35,23 @@ func (s *State) OrphanedTokens(departed string) (ids []string) {
 }
 
 func (s *State) hasCreator(g *enroll.Grant) bool {
+	if id := s.Identity(g.By); id != nil && isSuccessor(id, g) {
+		return false
+	}
 	isCreator := func(u *authpb.User) bool { return creatorName(string(u.Name)) == g.By }
 	return s.User(g.By) != nil || slices.ContainsFunc(s.users, isCreator)
+}
+
+// isSuccessor reports whether id, which has the name of g's creator, has enrolled another key with a
+// token since g was created. A member that rewrites an admin profile uses no token. The token that
+// id enrolled with is exempt, because a client may create the one for its own replacement.
+func isSuccessor(id *enroll.Identity, g *enroll.Grant) bool {
+	if id.Token == "" || id.Token == g.ID || g.Serial > id.Fence {
+		return false
+	}
+	// Without a former key, the token has only changed the client's roles, unless the record of a
+	// revoked predecessor is old enough to have been dropped.
+	return len(id.Former) > 0 || id.Enrolled-g.Created >= int64(keepRevoked)
 }
 
 // creatorName returns a user's name as a token records it. JSON can store only UTF-8 unchanged.

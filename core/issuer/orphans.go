@@ -16,8 +16,8 @@ import (
 //     the user has lost the right to create more.
 //   - A member revokes them before it redeems a token, and before it gives a name to a new user or
 //     client, who would otherwise pass for their creator.
-//   - Every member looks for them at each poll. That covers a member that failed, or that runs an
-//     earlier release.
+//   - Every member looks for them at each poll. That covers a client whose key was replaced, and a
+//     member that failed or runs an earlier release.
 
 // RevokeTokensOf revokes the tokens that end with a user who has just been revoked or deleted. It
 // only logs a failure, because the tokens can no longer be redeemed, and the next poll revokes
@@ -65,7 +65,7 @@ func (i *Issuer) revokeOrphans(ctx context.Context, departed string) error {
 		if err := i.propose(ctx, by, &auth.Change{RevokeToken: id}); err != nil {
 			return fmt.Errorf("cannot revoke the token %s, whose creator was revoked or deleted: %w", id, err)
 		}
-		i.log.Info("revoked an enrollment token, because its creator was revoked or deleted",
+		i.log.Info("revoked an enrollment token, because its creator was revoked, replaced or deleted",
 			"token", id, "creator", g.By)
 	}
 	return nil

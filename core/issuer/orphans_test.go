@@ -1,6 +1,7 @@
 package issuer
 
 import (
+	"crypto"
 	"errors"
 	"testing"
 	"time"
@@ -111,6 +112,57 @@ func TestAnOrphanedTokenIsNeitherRedeemedNorInherited(t *testing.T) {
 			t.Errorf("%s: the token has passed to the name's next holder", creator)
 		}
 	}
+}
+
+func TestATokenEndsOnceAnotherKeyEnrollsAsItsCreator(t *testing.T) {
+	t.Parallel()
+	m := withoutPolls(t)
+	forName := func(name string, uses int) enroll.TokenRequest {
+		return enroll.TokenRequest{Kind: enroll.Client, Name: name, Uses: uses, Rights: rootRights}
+	}
+	enrollAs := func(key crypto.Signer, token enroll.Token, name string) {
+		if r := m.send(key, redeeming(token, name)); r.Refusal != nil {
+			t.Fatalf("%s: %v", name, r.Refusal)
+		}
+	}
+	replace := func(name string) { enrollAs(must.Get(newKey()), m.tokenBy(auth.Root, forName(name, 1)), name) }
+	var key crypto.Signer
+	for name, c := range map[string]struct {
+		later func(name string)
+		ends  bool
+	}{
+		"replaced": {replace, true},
+		"returned": {func(name string) { // through a member that ends no tokens
+			token := enroll.Grant{ID: "abcd", Secret: enroll.Sum(nil), Kind: enroll.Client, Name: name, Uses: 1}
+			for _, c := range []*auth.Change{
+				{Revoke: enroll.User(enroll.Client, name)},
+				{CreateToken: &auth.NewToken{Grant: token, TTL: time.Hour}},
+				{Redeem: &auth.Redemption{
+					Token: token.ID, Secret: token.Secret, Kind: enroll.Client, Name: name, Key: enroll.Sum(nil),
+				}},
+			} {
+				check(t, m.propose(soon(t), asRoot, c))
+			}
+		}, true},
+		"renewed":   {func(name string) { m.send(key, enroll.Request{Kind: enroll.Client, Name: name}) }, false},
+		"same-key":  {func(name string) { enrollAs(key, m.tokenBy(auth.Root, forName(name, 1)), name) }, false},
+		"rewritten": {m.addAdministrator, false},
+	} {
+		key = must.Get(newKey())
+		enrollAs(key, m.tokenBy(auth.Root, forName(name, 1)), name)
+		token := m.tokenBy("client:"+name, forName("", 1))
+		c.later(name)
+		check(t, m.revokeOrphans(soon(t), ""))
+		if m.hasRevoked(token) != c.ends {
+			t.Errorf("%s: revoked = %t, want %t", name, !c.ends, c.ends)
+		}
+	}
+
+	// A client replaces itself twice with its own token, and then creates another.
+	own := m.tokenBy("client:replaced", forName("replaced", 2))
+	enrollAs(must.Get(newKey()), own, "replaced")
+	enrollAs(must.Get(newKey()), own, "replaced")
+	enrollAs(must.Get(newKey()), m.tokenBy("client:replaced", forName("", 1)), "colleague")
 }
 
 func TestEveryMemberRevokesOrphanedTokensByItself(t *testing.T) {

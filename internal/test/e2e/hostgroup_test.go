@@ -2,6 +2,10 @@ package e2e
 
 import (
 	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -126,6 +130,48 @@ func TestRevokingAPersonListsTheirTokens(t *testing.T) {
 		token := must[enroll.Token](t)(enroll.ParseToken(c.Token(t, as, "--for=client", "--role=root")))
 		wantText(t, c.TryCtl(t, strings.Fields(revoke)...).stderr, token.ID+", client, -, revoked", "roles=root")
 	}
+}
+
+func TestRevokingOneselfListsTheEndedTokens(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 1)
+	c.Ctl(t, "enroll", "--profile=ben", "--enroll-file", c.TokenFile(t, "--for=client", "--name=ben", "--role=root"))
+	token := must[enroll.Token](t)(enroll.ParseToken(c.Token(t, "--profile=ben", "--for=client", "--name=ben")))
+	r := c.TryCtl(t, "--profile=ben", "identity", "revoke", "client:ben", "--force")
+	wantText(t, r.stderr, "Revoked these tokens", token.ID+", client, ben, revoked")
+}
+
+func TestRemovingAMemberListsTheTokensOfItsAdministrator(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("needs a second loopback address")
+	}
+	t.Parallel()
+	c, secret := newManaged(t), filepath.Join(t.TempDir(), "join-token")
+	if err := os.WriteFile(secret, []byte("0123456789abcdef"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	first, second := c.NewMember(t), c.NewMember(t)
+	second.Peer = strings.Replace(second.Peer, "127.0.0.1", "127.0.0.2", 1) // both listen on the join port
+	_, port, _ := strings.Cut(newMember(t, "unused").Peer, ":")
+	for m, profile := range map[*Member]string{first: c.Profile("default"), second: c.Profile("second")} {
+		c.Launch(t, m, append(listenFlags(m), "--join-enroll", "--join-token-file="+secret, "--join-port="+port,
+			"--admin-profile="+profile, "--initial-advertise-peer-urls="+m.URL(m.Peer),
+			"--join="+first.URL(first.Peer)+","+second.URL(second.Peer))...)
+	}
+	var members string
+	eventually(t, "two voters", func() bool {
+		members = c.TryCtl(t, "--profile=second", "member", "list").stdout
+		return strings.Count(members, "false") == 2
+	})
+	ends := must[enroll.Token](t)(enroll.ParseToken(c.Token(t, "--profile=second", "--for=member")))
+	stays := must[enroll.Token](t)(enroll.ParseToken(c.Token(t, "--profile=second", "--for=agent", "--uses=9")))
+	id := regexp.MustCompile(`(\w+), started, ` + second.Name + ",").FindStringSubmatch(members)[1]
+	var r result
+	eventually(t, "the removal", func() bool { // the cluster refuses it at first, as "unhealthy"
+		r = c.TryCtl(t, "member", "remove", id)
+		return r.code == 0
+	})
+	wantText(t, r.stderr, "client:admin-on-"+second.Name, ends.ID+", member, -, revoked", stays.ID+", agent, -, active")
 }
 
 func TestCtlWithoutAProfileSaysHowToGetOne(t *testing.T) {

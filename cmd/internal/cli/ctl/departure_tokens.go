@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
@@ -22,10 +24,61 @@ func (v *invocation) tokensBy(ctx context.Context, user string) []enroll.Grant {
 func (v *invocation) reportTokensBy(ctx context.Context, user string, before []enroll.Grant) {
 	after := v.tokensBy(ctx, user)
 	if len(after) == 0 { // the caller may have ended its own access
-		after = slices.DeleteFunc(slices.Clone(before), func(g enroll.Grant) bool {
-			return auth.EndsWithCreator(&g) && g.Used == 0
-		})
+		after = afterDeparture(before)
 	}
+	v.reportTokens(user, before, after)
+}
+
+// memberTokens holds the tokens of the administrator that a member keeps for itself.
+type memberTokens struct {
+	admin  string
+	grants []enroll.Grant
+}
+
+// tokensOfMember returns the tokens whose creator is revoked with the named member.
+func (v *invocation) tokensOfMember(ctx context.Context, name string) memberTokens {
+	admin := enroll.User(enroll.Client, enroll.AdminOf(name))
+	grants := v.tokensBy(ctx, admin)
+	if len(grants) == 0 {
+		return memberTokens{}
+	}
+	if id, _ := v.findIdentity(ctx, admin); id == nil || id.Token != "" {
+		return memberTokens{}
+	}
+	return memberTokens{admin, grants}
+}
+
+// tokensOfMemberID is like tokensOfMember for a member's ID.
+func (v *invocation) tokensOfMemberID(ctx context.Context, c pb.ClusterClient, id uint64) memberTokens {
+	ctx, cancel := context.WithTimeout(ctx, optionalQueryTimeout)
+	defer cancel()
+	list, _ := call(ctx, v, c.MemberList, &pb.MemberListRequest{})
+	for _, m := range list.GetMembers() {
+		if m.GetID() == id {
+			return v.tokensOfMember(ctx, m.GetName())
+		}
+	}
+	return memberTokens{}
+}
+
+// reportMemberTokens is like reportTokensBy for a removed member. It does not ask again, because
+// the leader revokes the administrator only at its next poll, and the endpoint may have stopped.
+func (v *invocation) reportMemberTokens(t memberTokens) {
+	v.reportTokens(t.admin, t.grants, afterDeparture(t.grants))
+}
+
+// afterDeparture returns the tokens of a user as they are once that user is revoked or deleted.
+func afterDeparture(grants []enroll.Grant) []enroll.Grant {
+	grants = slices.Clone(grants)
+	for i := range grants {
+		if g := &grants[i]; g.Revoked == 0 && g.Used < g.Uses && auth.EndsWithCreator(g) {
+			g.Revoked = time.Now().UnixNano()
+		}
+	}
+	return grants
+}
+
+func (v *invocation) reportTokens(user string, before, after []enroll.Grant) {
 	wasUsable := map[string]bool{}
 	for _, g := range before {
 		wasUsable[g.ID] = g.IsUsable(time.Now().UnixNano())

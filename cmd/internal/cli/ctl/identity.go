@@ -202,6 +202,10 @@ func (v *invocation) revokeIdentity(ctx context.Context, id *enroll.Identity) er
 	if id.Kind == enroll.Client {
 		tokens = v.tokensBy(ctx, id.User())
 	}
+	var ofMember memberTokens
+	if id.Kind == enroll.Member {
+		ofMember = v.tokensOfMember(ctx, id.Name)
+	}
 	resp, err := callEnrollment(ctx, v, enrolladmin.IdentityRevoke, id.User())
 	if err != nil {
 		return err
@@ -211,6 +215,7 @@ func (v *invocation) revokeIdentity(ctx context.Context, id *enroll.Identity) er
 		v.notef("The instances of %[1]s will be removed within a minute. To stop their traffic now, run\n  muster ctl node drain %[1]s\n", id.Name)
 	}
 	if id.Kind == enroll.Member {
+		v.reportMemberTokens(ofMember)
 		v.notef(adviceRemovedMember)
 	}
 	if t := resp.Token; t != nil {

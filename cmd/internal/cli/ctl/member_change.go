@@ -87,15 +87,21 @@ func memberRemoveCommand(g *globals) *cobra.Command {
 		Use:   "remove <memberID>",
 		Short: "Remove a member permanently",
 		Long: `Remove a member permanently. The member shuts down, and its data directory can no longer be used. To
-reuse the machine, move that directory aside and add the member again.`,
+reuse the machine, move that directory aside and add the member again.
+
+If the member has an administrator of its own, client:admin-on-NAME, that is revoked too, with the tokens
+that it created for root, members, backups or one client. The command lists them, and those that stay.`,
 		Example: `  muster ctl member remove 8e9e05c52164694d`,
 		RunE: g.run(func(ctx context.Context, v *invocation, args []string) error {
 			var remaining string
+			var tokens memberTokens
 			err := v.changeMember(ctx, args, "removed from", func(ctx context.Context, c pb.ClusterClient, id uint64) (changedMembers, error) {
 				remaining = v.rootAccessAfterMember(ctx, id) // the endpoint may be the member to remove, so ask first
+				tokens = v.tokensOfMemberID(ctx, c, id)
 				return call(ctx, v, c.MemberRemove, &pb.MemberRemoveRequest{ID: id})
 			})
 			if err == nil {
+				v.reportMemberTokens(tokens)
 				v.advise(remaining)
 			}
 			return err

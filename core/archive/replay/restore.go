@@ -32,6 +32,8 @@ type Result struct {
 	WrongClock bool
 	Commands   int64 // how many were applied
 	Checks     Checks
+
+	next cut // the place before the first command that was not applied
 }
 
 // Restore returns the state at a moment, or the newest state if the moment is zero. The state at a
@@ -65,6 +67,7 @@ func (r *reader) restore(ctx context.Context, at moment.Moment, timeline string)
 		r.notef("%v was created before the base %s, so the state includes any changes of users and leases up to that base", at, p.base.Name())
 	}
 	res := Result{View: p.machine.Publish(), Base: p.base, Time: time.Unix(0, p.stamp), Commands: p.commands, Checks: p.checker.Checks}
+	res.next = p.next
 	res.WrongClock = p.stop.index != 0 || p.stamp != p.at.Time || r.catalog.Timeline(p.base.Timeline).WrongClock(time.Now())
 	return res, nil
 }

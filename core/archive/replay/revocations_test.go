@@ -131,6 +131,18 @@ func (h *enrolledHistory) removeMemberAndExpireHost() {
 	h.redeem(h.shared, "agent:spot", "2")
 }
 
+// refusedCommands logs revocations by a client without the root role, and an enrollment with a
+// wrong secret.
+func (h *enrolledHistory) refusedCommands() {
+	token := h.token(enroll.Grant{Kind: enroll.Client, Name: "anne", Uses: 1})
+	wrong := &auth.Redemption{
+		Token: token, Secret: keyOf("wrong", ""), Kind: enroll.Client, Name: "anne", Key: keyOf("client:anne", "2"),
+	}
+	for _, c := range []auth.Change{{Revoke: "agent:h1"}, {RevokeToken: h.shared}, {Redeem: wrong}} {
+		h.Entry(machine.Command{Kind: machine.Enrollment, Body: c.Encode(), User: "client:bob", AuthRevision: 1})
+	}
+}
+
 // inGap runs change while no runner archives the log.
 func (h *enrolledHistory) inGap(change func()) {
 	h.Segment()
@@ -177,16 +189,46 @@ func TestARestoreRepeatsTheLaterRevocations(t *testing.T) {
 		note  string
 	}{
 		"nothing later": {later: func(*enrolledHistory) {}},
-		"every kind": {want: "client:anne agent:h1 link:eu member:m4 client:admin-on-m2 shared",
+		"every kind": {
+			want: "client:anne agent:h1 link:eu member:m4 client:admin-on-m2 shared",
 			later: func(h *enrolledHistory) {
 				for _, user := range []string{"client:anne", "agent:h1", "link:eu", "member:m4", "client:admin-on-m2"} {
 					h.revoke(user)
 				}
 				h.byOperator(auth.Change{RevokeToken: h.shared})
-			}},
+			},
+		},
 		"a name that enrolled again": {want: "client:anne", later: func(h *enrolledHistory) {
 			h.revoke("client:anne")
 			h.enroll("client:anne", "2")
+		}},
+		"a replaced client": {want: "client:anne", later: func(h *enrolledHistory) { h.enroll("client:anne", "2") }},
+		"a client replaced in a gap": {want: "client:anne", later: func(h *enrolledHistory) {
+			h.inGap(func() { h.enroll("client:anne", "2") })
+		}},
+		"a client replaced after a restore": {want: "client:anne", later: func(h *enrolledHistory) {
+			h.fork(1)
+			h.Base()
+			h.enroll("client:anne", "2")
+		}},
+		"a token for the same key, and rewritten admin profiles": {later: func(h *enrolledHistory) {
+			h.enroll("client:anne", "1")
+			h.add("client:admin", "2")
+			h.add("client:admin-on-m2", "2")
+			h.enroll("member:m4", "2")
+		}},
+		"refused commands": {later: (*enrolledHistory).refusedCommands},
+		"refused commands after a gap and a restore": {later: func(h *enrolledHistory) {
+			h.inGap(h.put)
+			h.refusedCommands()
+			h.fork(1)
+			h.Base()
+			h.refusedCommands()
+		}},
+		"a revocation by a later administrator": {want: "client:anne", later: func(h *enrolledHistory) {
+			root := enroll.Rights{Roles: []string{auth.Root}}
+			h.redeem(h.token(enroll.Grant{Kind: enroll.Client, Uses: 1, Rights: root}), "client:carl", "1")
+			h.apply("client:carl", h.Machine.Publish().Auth.Revision, auth.Change{Revoke: "client:anne"})
 		}},
 		"a name that enrolled only later": {later: func(h *enrolledHistory) {
 			h.enroll("client:carl", "1")
@@ -270,10 +312,11 @@ func TestARestoreRepeatsTheLaterRevocations(t *testing.T) {
 			at := moment.Moment{Revision: h.moment.KV.Rev()}
 			res := must.Get(replay.Restore(t.Context(), h.Vault, at, replay.Options{Timeline: h.first}))
 			var notes string
-			view, repeated, err := replay.RepeatRevocations(t.Context(), h.Vault, res, func(p replay.Progress) {
+			out, err := replay.RepeatRevocations(t.Context(), h.Vault, res, time.Time{}, func(p replay.Progress) {
 				notes += p.Note
 			})
 			must.Do(t, err)
+			view, repeated := out.View, out.Repeated
 			var named []string
 			for _, r := range repeated {
 				named = append(named, cmp.Or(r.User, strings.Replace(r.Token, h.shared, "shared", 1)))
@@ -307,7 +350,67 @@ func TestRevocationsFromBeforeTheMomentAreNotRepeated(t *testing.T) {
 	h.put()
 	h.Segment()
 	res := must.Get(replay.Restore(t.Context(), h.Vault, moment.Moment{}, replay.Options{Timeline: h.Timeline}))
-	if _, repeated, err := replay.RepeatRevocations(t.Context(), h.Vault, res, nil); err != nil || len(repeated) > 0 {
-		t.Errorf("repeated %v: %v", repeated, err)
+	if out := must.Get(replay.RepeatRevocations(t.Context(), h.Vault, res, time.Time{}, nil)); len(out.Repeated) > 0 {
+		t.Errorf("repeated %v", out.Repeated)
+	}
+}
+
+func TestARestoreNamesTheAccessThatItGivesBack(t *testing.T) {
+	type request = pb.InternalRaftRequest
+	for _, hasGap := range []bool{false, true} {
+		h := newEnrolledHistory(t)
+		as := func(user string, requests ...*request) {
+			for _, r := range requests {
+				c := replaytest.Command(machine.AuthChange, r)
+				c.User = user
+				h.Entry(c)
+			}
+		}
+		grant := func(user, role string) *request {
+			return &request{AuthUserGrantRole: &pb.AuthUserGrantRoleRequest{User: user, Role: role}}
+		}
+		withdraw := func(user, role string) *request {
+			return &request{AuthUserRevokeRole: &pb.AuthUserRevokeRoleRequest{Name: user, Role: role}}
+		}
+		permit := func(kind authpb.Permission_Type) *request {
+			p := &authpb.Permission{PermType: kind, Key: []byte("k")}
+			return &request{AuthRoleGrantPermission: &pb.AuthRoleGrantPermissionRequest{Name: "app", Perm: p}}
+		}
+		as(auth.Root, &request{AuthRoleAdd: &pb.AuthRoleAddRequest{Name: "app"}}, permit(authpb.Permission_READWRITE))
+		for _, user := range []string{"dora", "emil", "finn"} {
+			as(auth.Root, &request{AuthUserAdd: &pb.AuthUserAddRequest{Name: user, HashedPassword: "b2xk"}})
+		}
+		as(auth.Root, grant("finn", "app"), grant("client:anne", "app"))
+		h.put()
+		at := moment.Moment{Revision: h.Machine.Publish().KV.Rev()}
+
+		password := &pb.AuthUserChangePasswordRequest{Name: "emil", HashedPassword: "bmV3"}
+		later := func() {
+			as(auth.Root, &request{AuthUserDelete: &pb.AuthUserDeleteRequest{Name: "dora"}},
+				&request{AuthUserChangePassword: password},
+				withdraw("client:anne", "app"), permit(authpb.Permission_READ),
+				withdraw("finn", "app"), grant("finn", "app"))
+			as("emil", &request{AuthUserDelete: &pb.AuthUserDeleteRequest{Name: "finn"}}) // refused
+			h.add("client:admin", "2")
+			h.add("client:admin-on-m2", "2")
+			h.removeMemberAndExpireHost()
+		}
+		if hasGap {
+			h.inGap(later)
+		} else {
+			later()
+		}
+		h.put()
+		h.Segment()
+
+		res := must.Get(replay.Restore(t.Context(), h.Vault, at, replay.Options{Timeline: h.first}))
+		out := must.Get(replay.RepeatRevocations(t.Context(), h.Vault, res, time.Time{}, nil))
+		want := []string{
+			"client:anne lost the role app", `role app lost the permission to write "k"`,
+			"the key of client:admin was replaced or revoked", "user dora was deleted", "user emil got another password",
+		}
+		if !slices.Equal(out.Regained, want) || len(out.Repeated) > 0 {
+			t.Errorf("with a gap: %t: named %q, want %q; repeated %v", hasGap, out.Regained, want, out.Repeated)
+		}
 	}
 }

@@ -82,10 +82,10 @@ type Options struct {
 // enrollmentAdvice describes what a restore does to a cluster that uses enrollment.
 func (o *Options) enrollmentAdvice() string {
 	if o.RevocationsRepeated {
-		return "Enrollment is as it was at the restored moment, except for later revocations:\n" + otherAdvice
+		return "Enrollment is as it was at the restored moment, except for the repeated revocations:\n" + otherAdvice
 	}
 	return `Enrollment is as it was when this data was saved:
-  - Identities that were revoked since then are valid again. Check 'muster ctl identity list', and revoke them again.
+  - Revoked identities are valid again only if this data lacks their revocation. Check 'muster ctl identity list'.
 ` + otherAdvice
 }
 

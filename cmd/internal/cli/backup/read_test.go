@@ -169,10 +169,12 @@ func TestRestoreRepeatsALaterRevocationUnlessToldNotTo(t *testing.T) {
 		}
 	}
 	fromFile := ctl.Command()
-	fromFile.SetOut(new(bytes.Buffer))
-	fromFile.SetErr(new(bytes.Buffer))
+	var said bytes.Buffer
+	fromFile.SetOut(&said)
+	fromFile.SetErr(&said)
 	fromFile.SetArgs([]string{"snapshot", "restore", file, "--data-dir", viaFile})
 	check(t, fromFile.ExecuteContext(t.Context()))
+	wantText(t, said.String(), "valid again only if this data lacks their revocation")
 	wantText(t, must.Get(read(t, h, "restore", "--at=5", "--skip-revocations", "--data-dir", skipped)), "valid again")
 
 	for dir, want := range map[string]bool{direct: false, viaFile: false, skipped: true} {
@@ -182,6 +184,46 @@ func TestRestoreRepeatsALaterRevocationUnlessToldNotTo(t *testing.T) {
 	}
 	if clusterID(t, direct) != clusterID(t, viaFile) {
 		t.Error("the data directory and the snapshot hold different clusters")
+	}
+}
+
+func TestThePrintedFlagsGiveTheOtherMembersTheSameData(t *testing.T) {
+	for _, flags := range []string{"", "--at=5", "--at=5 --skip-revocations", "--skip-revocations"} {
+		t.Run(flags, func(t *testing.T) {
+			h, dir, ca := smallHistory(t), t.TempDir(), []byte("ca")
+			change := func(c auth.Change) { h.Entry(machine.Command{Kind: machine.Enrollment, Body: c.Encode()}) }
+			change(auth.Change{SetTrust: &auth.TrustChange{Trust: enroll.Trust{
+				Generation: 1, Current: enroll.Authority{Client: ca, Peer: ca}, Lineage: [][]byte{ca}, Lifetime: 1,
+			}}})
+			for _, name := range []string{"anne", "ben"} {
+				key := enroll.Sum([]byte(name))
+				change(auth.Change{Add: &enroll.Identity{Kind: enroll.Client, Name: name, Key: key}})
+			}
+			h.Entry(replaytest.Put("d", "4"))
+			change(auth.Change{Revoke: "client:anne"})
+			h.Segment()
+			restore := func(name, flags string) string {
+				args := strings.Fields("restore " + flags)
+				return must.Get(read(t, h, append(args, "--data-dir", filepath.Join(dir, name),
+					"--name", name, "--initial-advertise-peer-urls", "https://"+name+":2380",
+					"--initial-cluster", "a=https://a:2380,b=https://b:2380")...))
+			}
+			out := restore("a", flags)
+			hint := regexp.MustCompile(`other members with ([^,]*),`).FindStringSubmatch(out)
+			if hint == nil {
+				t.Fatalf("%q: no hint in\n%s", flags, out)
+			}
+
+			change(auth.Change{Revoke: "client:ben"})
+			h.Segment()
+			h.Base()
+			if out = restore("b", hint[1]); !strings.Contains(flags, "skip") {
+				wantText(t, out, "gives access back", "client:ben was revoked")
+			}
+			if clusterID(t, filepath.Join(dir, "a")) != clusterID(t, filepath.Join(dir, "b")) {
+				t.Errorf("%q and %q give different clusters", flags, hint[1])
+			}
+		})
 	}
 }
 

@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -10,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -38,6 +39,9 @@ type restoreOptions struct {
 	at          moment.Moment
 	// skipRevocations restores access as it was at the moment.
 	skipRevocations bool
+	// revocationsUntil is the time of the last revocation to repeat, or zero for all. After the
+	// replay, it is a time that selects the same revocations again.
+	revocationsUntil time.Time
 }
 
 func restoreCommand() *cobra.Command {
@@ -51,12 +55,14 @@ restores another moment than the one that you ask for: if a wrong clock has made
 names the revisions to choose from. If a copy of the cluster wrote to the same archive, the newest
 state may be the copy's: a warning then names the timelines to choose from.
 
-The command repeats the archive's later revocations of identities and tokens, and names them, so that
-a restore gives no access back. It repeats no removal of a member or expiry of a host.
+The command repeats the archive's later revocations of identities and tokens, and names them. A client
+whose key was replaced with a token counts as revoked. Later changes to users, passwords, roles and
+host groups are undone: the command names those that give access back, so that you can repeat them. It
+repeats no removal of a member or expiry of a host.
 
 The flags that describe the member are those of 'muster ctl snapshot restore'. For several members,
 restore the same moment on each host, with the same --initial-cluster; the first restore prints the
---at and --timeline to use for the others. A member of a cluster that uses enrollment needs an https
+flags that give the others the same data. A member of a cluster that uses enrollment needs an https
 peer URL and 'muster ctl pki import', and then starts with its usual command.
 
 With --snapshot, the command writes an ordinary snapshot file instead, which is not encrypted.
@@ -76,7 +82,9 @@ The file - means standard output.`,
 	f.StringVar(&o.file, "snapshot", "", "write a new snapshot `file` instead of a data directory")
 	f.BoolVar(&o.skipRevocations, "skip-revocations", false,
 		"do not repeat the revocations that followed the moment, so that the revoked identities have access again")
-	help.Group(cmd, "What to restore", "from identity at timeline data-dir snapshot skip-revocations")
+	f.String("revocations-until", "",
+		"repeat only the revocations up to this `time`, which the restore of the first member prints (default: all)")
+	help.Group(cmd, "What to restore", "from identity at timeline data-dir snapshot skip-revocations revocations-until")
 	help.Group(cmd, "The new member", "name initial-* quota-backend-bytes bump-revision mark-compacted")
 	help.Group(cmd, "S3", "s3-*")
 	return cmd
@@ -85,6 +93,14 @@ The file - means standard output.`,
 func (o *restoreOptions) run(ctx context.Context, cmd *cobra.Command) (err error) {
 	if o.at, err = parseMoment(cmd, "at"); err != nil {
 		return err
+	}
+	if f := cmd.Flags().Lookup("revocations-until"); f.Changed {
+		if o.skipRevocations {
+			return config.Usage(errors.New("set either --skip-revocations or --revocations-until"))
+		}
+		if o.revocationsUntil, err = moment.ParseTime(f.Value.String(), time.Now()); err != nil {
+			return config.Usage(fmt.Errorf("--revocations-until: %w", err))
+		}
 	}
 	if (o.file == "") == (o.member.Member.DataDir == "") {
 		return config.Usage(errors.New("set either --data-dir or --snapshot"))
@@ -120,20 +136,40 @@ func (o *restoreOptions) replay(ctx context.Context, cmd *cobra.Command) (replay
 	if err != nil || o.skipRevocations {
 		return res, err
 	}
-	view, repeated, err := replay.RepeatRevocations(ctx, v, res, archiveflags.Progress(cmd.ErrOrStderr()))
+	later, err := replay.RepeatRevocations(ctx, v, res, o.revocationsUntil, archiveflags.Progress(cmd.ErrOrStderr()))
 	if err != nil {
 		return res, err
 	}
-	for _, r := range repeated {
-		termescape.Fprintf(cmd.OutOrStdout(), "Repeated the revocation of %s from %s\n",
-			cmp.Or(r.User, "token "+r.Token), moment.Format(r.Time))
+	if o.revocationsUntil.IsZero() {
+		o.revocationsUntil = res.Time
 	}
-	if hasAdministrator(res.View) && !hasAdministrator(view) {
+	for _, r := range later.Repeated {
+		termescape.Fprintf(cmd.OutOrStdout(), "Repeated the revocation of %s from %s\n",
+			r.Subject(), moment.Format(r.Time))
+		o.revocationsUntil = r.Time
+	}
+	warnOfRegainedAccess(cmd.ErrOrStderr(), later.Regained)
+	if hasAdministrator(res.View) && !hasAdministrator(later.View) {
 		fmt.Fprintln(cmd.ErrOrStderr(), "Warning: no identity with the root role remains. "+
 			"Unless you have a root password, start the restored member once with --new-admin-profile.")
 	}
-	res.View = view
+	res.View = later.View
 	return res, nil
+}
+
+func warnOfRegainedAccess(w io.Writer, changes []string) {
+	const limit = 50
+	if len(changes) == 0 {
+		return
+	}
+	fmt.Fprintln(w, "Warning: the restore undoes these later changes, and so gives access back. "+
+		"Repeat those that you still want:")
+	for _, change := range changes[:min(len(changes), limit)] {
+		termescape.Fprintf(w, "  - %.300s\n", change)
+	}
+	if len(changes) > limit {
+		fmt.Fprintf(w, "  - and %d more: 'muster backup log' lists the archive's changes\n", len(changes)-limit)
+	}
 }
 
 func hasAdministrator(v *machine.View) bool {
@@ -158,23 +194,34 @@ func (o *restoreOptions) writeDataDir(ctx context.Context, cmd *cobra.Command) (
 		opts.RevocationsRepeated = !o.skipRevocations
 		return restore.State(ctx, cfg, res.View, opts)
 	})
-	// An age, or the newest state, means another moment by the time that the next host restores it.
-	if err == nil && len(target.Config.InitialCluster) > 1 && o.at.Revision == 0 {
-		fmt.Fprintf(cmd.ErrOrStderr(), "Restore the other members %s, so that all have the same data.\n", o.describeSameMoment(res))
+	// By the time that the next host restores, an age or the newest state means another moment, and
+	// the archive may hold more revocations.
+	if err == nil && len(target.Config.InitialCluster) > 1 {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Restore the other members %s, so that all have the same data.\n",
+			o.describeSameState(res))
 	}
 	return err
 }
 
-// describeSameMoment says how to restore the state of res again. A revision would not do, because it
-// omits the changes of users and leases that followed it.
-func (o *restoreOptions) describeSameMoment(res replay.Result) string {
-	at := res.Time
-	if res.WrongClock && o.at.IsZero() {
-		return fmt.Sprintf("with --timeline %s, while no runner adds to that timeline", res.Base.Timeline)
-	} else if res.WrongClock {
-		at = o.at.Time
+// describeSameState says how to restore the state of res again. A revision cannot stand for a time,
+// because it omits the changes of users and leases that followed it.
+func (o *restoreOptions) describeSameState(res replay.Result) string {
+	flags := "--timeline " + res.Base.Timeline
+	if o.skipRevocations {
+		flags += " --skip-revocations"
+	} else if res.View.Auth.Trust() != nil {
+		flags += " --revocations-until " + moment.Format(o.revocationsUntil)
 	}
-	return fmt.Sprintf("with --at %s --timeline %s", moment.Format(at), res.Base.Timeline)
+	at := moment.Format(res.Time)
+	switch {
+	case o.at.Revision != 0:
+		at = strconv.FormatInt(o.at.Revision, 10)
+	case res.WrongClock && o.at.IsZero():
+		return fmt.Sprintf("with %s, while no runner adds to that timeline", flags)
+	case res.WrongClock:
+		at = moment.Format(o.at.Time)
+	}
+	return fmt.Sprintf("with --at %s %s", at, flags)
 }
 
 func (o *restoreOptions) writeSnapshot(ctx context.Context, cmd *cobra.Command) error {

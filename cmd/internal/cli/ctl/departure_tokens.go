@@ -26,7 +26,7 @@ func (v *invocation) reportTokensBy(ctx context.Context, user string, before []e
 	if len(after) == 0 { // the caller may have ended its own access
 		after = afterDeparture(before)
 	}
-	v.reportTokens(user, before, after)
+	v.reportTokens("Revoked", user, before, after)
 }
 
 // memberTokens holds the tokens of the administrator that a member keeps for itself.
@@ -64,7 +64,7 @@ func (v *invocation) tokensOfMemberID(ctx context.Context, c pb.ClusterClient, i
 // reportMemberTokens is like reportTokensBy for a removed member. It does not ask again, because
 // the leader revokes the administrator only at its next poll, and the endpoint may have stopped.
 func (v *invocation) reportMemberTokens(t memberTokens) {
-	v.reportTokens(t.admin, t.grants, afterDeparture(t.grants))
+	v.reportTokens("The cluster now revokes", t.admin, t.grants, afterDeparture(t.grants))
 }
 
 // afterDeparture returns the tokens of a user as they are once that user is revoked or deleted.
@@ -78,7 +78,7 @@ func afterDeparture(grants []enroll.Grant) []enroll.Grant {
 	return grants
 }
 
-func (v *invocation) reportTokens(user string, before, after []enroll.Grant) {
+func (v *invocation) reportTokens(verb, user string, before, after []enroll.Grant) {
 	wasUsable := map[string]bool{}
 	for _, g := range before {
 		wasUsable[g.ID] = g.IsUsable(time.Now().UnixNano())
@@ -87,7 +87,7 @@ func (v *invocation) reportTokens(user string, before, after []enroll.Grant) {
 		return g.Revoked == 0 || !wasUsable[g.ID]
 	})
 	if len(ended) > 0 {
-		v.notef("Revoked these tokens, which %s created:\n", user)
+		v.notef("%s these tokens, which %s created:\n", verb, user)
 		v.noteTokens(ended)
 	}
 	v.warnOfTokens(user, after)

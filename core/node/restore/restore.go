@@ -85,7 +85,8 @@ func (o *Options) enrollmentAdvice() string {
 		return "Enrollment is as it was at the restored moment, except for the repeated revocations:\n" + otherAdvice
 	}
 	return `Enrollment is as it was when this data was saved:
-  - Revoked identities are valid again only if this data lacks their revocation. Check 'muster ctl identity list'.
+  - Revoked identities are valid again only if this data lacks their revocation.
+    Check 'muster ctl identity list' for those, and revoke them again.
 ` + otherAdvice
 }
 

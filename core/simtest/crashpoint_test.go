@@ -58,7 +58,7 @@ func TestEveryCrashPoint(t *testing.T) {
 	}{{"alone", 1, 0}, {"leader", 3, 0}, {"follower sent a checkpoint", 3, 2}} {
 		t.Run(c.name, func(t *testing.T) {
 			crashEverywhere(t, Options{
-				Seed: 11, Members: c.members, Clients: 3, Watchers: 2, Duration: 1300 * time.Millisecond,
+				Seed: 12, Members: c.members, Clients: 3, Watchers: 2, Duration: 1300 * time.Millisecond,
 				script: workload(c.slot), think: 30 * time.Millisecond, shape: small(),
 			}, c.slot, 2, func(w *World) {
 				if w.stats.Seen["checkpoint received"] == 0 && c.members > 1 {

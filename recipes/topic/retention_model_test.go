@@ -38,8 +38,6 @@ func dropMarks(ctx context.Context, c *sdk.Client) error {
 	return err
 }
 
-func logKey(seq int64) string { return fmt.Sprintf("t/log/%016x", seq) }
-
 func (r *rig) list(prefix string) []sdk.KV {
 	res, err := r.store.Get(r.Context(), prefix, sdk.WithPrefix())
 	r.is(err, nil)

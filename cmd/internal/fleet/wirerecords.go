@@ -56,7 +56,7 @@ func (h *wireHost) maintain(ctx context.Context, c *wireConn) (next time.Time, e
 
 func (h *wireHost) renew(ctx context.Context, c *wireConn) error {
 	if h.lease != 0 {
-		if ttl, err := h.keepAlive(ctx, c); err != nil || ttl > 0 {
+		if ttl, err := h.keepAlive(c); err != nil || ttl > 0 {
 			return err
 		}
 	}
@@ -77,7 +77,7 @@ type wireRenewals struct {
 }
 
 // keepAlive renews the lease, on the stream of the last renewal if that is possible.
-func (h *wireHost) keepAlive(ctx context.Context, c *wireConn) (ttl int64, err error) {
+func (h *wireHost) keepAlive(c *wireConn) (ttl int64, err error) {
 	node, request := hostName(h.spec.Host), &pb.LeaseKeepAliveRequest{ID: h.lease}
 	metadata := append([]string{pulse.AuditKey, pulse.Version, pulse.AuditKey, hostrecord.HostKey(node), pulse.AuditKey, hostrecord.AddressKey(node)}, requireLeader...)
 	var response pb.LeaseKeepAliveResponse

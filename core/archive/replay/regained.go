@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 
@@ -11,73 +12,98 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
-// regainedAccess describes the access that restored grants and later does not. It compares the
-// states, so it omits what was withdrawn and then granted again.
-func regainedAccess(restored, later *auth.State) []string {
-	var list findings
+// findings describe the access that a restore gives back.
+type findings struct {
+	logins []string // who can log in again
+	rights []string // what they may do again
+}
+
+func (f *findings) addLoginf(format string, args ...any) {
+	f.logins = append(f.logins, fmt.Sprintf(format, args...))
+}
+
+func (f *findings) addRightf(format string, args ...any) {
+	f.rights = append(f.rights, fmt.Sprintf(format, args...))
+}
+
+// lines returns each finding once. The logins come first, because they are the most dangerous.
+func (f *findings) lines() []string {
+	slices.Sort(f.logins)
+	slices.Sort(f.rights)
+	return slices.Compact(slices.Concat(f.logins, f.rights))
+}
+
+// compare adds the access that restored grants and later does not. It compares the states, so it
+// omits what was withdrawn and then granted again.
+func (f *findings) compare(restored, later *auth.State) {
 	if later.Enabled && !restored.Enabled {
-		list.addf("authentication was enabled")
+		f.addLoginf("authentication was enabled")
 	}
 	for _, u := range restored.Users() {
 		now := later.User(string(u.Name))
 		if now == nil {
-			list.addf("user %s was deleted", u.Name)
+			f.addLoginf("user %s was deleted", u.Name)
 			continue
 		}
 		if len(u.Password) > 0 && !bytes.Equal(u.Password, now.Password) {
-			list.addf("user %s got another password", u.Name)
+			f.addLoginf("user %s got another password", u.Name)
 		}
-		list.addLost("user "+string(u.Name), "role", u.Roles, now.Roles)
+		f.addLost("user "+string(u.Name), "role", u.Roles, now.Roles, auth.Root)
 	}
 	for _, r := range restored.Roles() {
-		list.addRole(r, later.Role(string(r.Name)))
+		f.addRole(r, later.Role(string(r.Name)))
 	}
 	for _, g := range restored.Groups() {
 		if now := later.Group(g.Group); now == nil {
-			list.addf("host group %s was deleted", g.Group)
+			f.addRightf("host group %s was deleted", g.Group)
 		} else {
-			list.addRights("host group "+g.Group, *g, *now)
+			f.addRights("host group "+g.Group, *g, *now)
 		}
 	}
 	for _, id := range restored.Identities() {
-		list.addIdentity(restored, later, id)
+		f.addIdentity(restored, later, id)
 	}
-	return list
 }
 
-type findings []string
-
-func (f *findings) addf(format string, args ...any) { *f = append(*f, fmt.Sprintf(format, args...)) }
-
-func (f *findings) addLost(holder, what string, had, has []string) {
+// addLost adds the names in had that has lacks. The name all includes every other.
+func (f *findings) addLost(holder, what string, had, has []string, all string) {
 	for _, name := range had {
-		if !slices.Contains(has, name) {
-			f.addf("%s lost the %s %s", holder, what, name)
+		if !slices.Contains(has, name) && !slices.Contains(has, all) {
+			f.addRightf("%s lost the %s %s", holder, what, name)
 		}
 	}
 }
 
 func (f *findings) addRights(holder string, had, has enroll.Rights) {
-	f.addLost(holder, "role", had.Roles, has.Roles)
-	f.addLost(holder, "local role", had.LocalRoles, has.LocalRoles)
-	if !slices.Contains(has.Services, "*/*") {
-		f.addLost(holder, "service", had.Services, has.Services)
-	}
+	f.addLost(holder, "role", had.Roles, has.Roles, auth.Root)
+	f.addLost(holder, "local role", had.LocalRoles, has.LocalRoles, auth.Root)
+	f.addLost(holder, "service", had.Services, has.Services, "*/*")
 }
 
+// addRole adds at most one line, however many permissions the role has lost.
 func (f *findings) addRole(had, has *authpb.Role) {
 	if has == nil {
-		f.addf("role %s was deleted", had.Name)
+		f.addRightf("role %s was deleted", had.Name)
 		return
 	}
 	now := auth.Granted(has.KeyPermission...)
+	var lost []string
 	for _, p := range had.KeyPermission {
+		var verbs []string
 		if p.PermType != authpb.Permission_WRITE && now.Read(p.Key, p.RangeEnd) != nil {
-			f.addf("role %s lost the permission to read %s", had.Name, describeKeys(p))
+			verbs = append(verbs, "read")
 		}
 		if p.PermType != authpb.Permission_READ && now.Write(p.Key, p.RangeEnd) != nil {
-			f.addf("role %s lost the permission to write %s", had.Name, describeKeys(p))
+			verbs = append(verbs, "write")
 		}
+		if len(verbs) > 0 {
+			lost = append(lost, strings.Join(verbs, " and ")+" "+describeKeys(p))
+		}
+	}
+	if len(lost) == 1 {
+		f.addRightf("role %s lost the permission to %s", had.Name, lost[0])
+	} else if len(lost) > 1 {
+		f.addRightf("role %s lost %d permissions, such as to %s", had.Name, len(lost), lost[0])
 	}
 }
 
@@ -95,7 +121,7 @@ func (f *findings) addIdentity(restored, later *auth.State, id *enroll.Identity)
 	case id.Revoked != 0 || now == nil:
 	case now.Revoked != 0 || slices.Contains(now.Former, id.Key):
 		if !isMembers { // those come and go with the members
-			f.addf("the key of %s was replaced or revoked", id.User())
+			f.addLoginf("the key of %s was replaced or revoked", id.User())
 		}
 	case id.Group == "" || id.Group != now.Group:
 		f.addRights(id.User(), restored.Resolve(id.Rights), later.Resolve(now.Rights))

@@ -13,11 +13,12 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
-// A Revocation ended the access of an identity, or a token for several hosts. Enrolling another key
-// under a client's name counts as one.
+// A Revocation ended the access of an identity, or a token for several hosts. Replacing a client's
+// key counts as one, with or without a token.
 type Revocation struct {
 	User, Token string // one of them is set
 	Time        time.Time
+	Replaced    bool // another key took the name of User
 }
 
 // Subject names what was revoked.
@@ -27,7 +28,8 @@ func (r Revocation) Subject() string { return cmp.Or(r.User, "token "+r.Token) }
 type Repetition struct {
 	View     *machine.View
 	Repeated []Revocation // those that changed the state, oldest first
-	// Regained describes the access that View grants, although the cluster had ended it later.
+	// Regained describes the access that View grants, although the cluster had ended it later. Keys,
+	// users and passwords come first.
 	Regained []string
 }
 
@@ -55,6 +57,7 @@ func RepeatRevocations(
 	}
 	slices.SortStableFunc(s.found, func(a, b Revocation) int { return a.Time.Compare(b.Time) })
 
+	var regained findings
 	for _, r := range s.found {
 		if !isInEffect(state, r) {
 			continue
@@ -67,16 +70,16 @@ func RepeatRevocations(
 			return out, fmt.Errorf("cannot repeat the revocation of %s: %w", r.Subject(), err)
 		case until.IsZero() || !r.Time.After(until):
 			out.View.Auth, out.Repeated = state, append(out.Repeated, r)
+		case r.Replaced:
+			regained.addLoginf("the key of %s was replaced", r.User)
 		default:
-			out.Regained = append(out.Regained, r.Subject()+" was revoked")
+			regained.addLoginf("%s was revoked", r.Subject())
 		}
 	}
-	var regained []string
 	for _, l := range s.newest {
-		regained = append(regained, regainedAccess(state, l.state)...)
+		regained.compare(state, l.state)
 	}
-	slices.Sort(regained)
-	out.Regained = append(out.Regained, slices.Compact(regained)...)
+	out.Regained = regained.lines()
 	return out, nil
 }
 

@@ -245,14 +245,14 @@ func (s *revocationSearch) searchChange(l *laterLog, cmd machine.Command) {
 		if r.Kind != enroll.Client && s.res.View.Auth.Identity(user) != nil && !l.hasGap {
 			s.enrolled[auth.HostKey{User: user, Key: r.Key}] = true
 		}
-		if old := before.Identity(user); r.Kind == enroll.Client && old != nil && old.Key != r.Key {
-			s.addIdentity(l, old, cmd.Time)
-		}
+		s.addReplacedClient(l, before.Identity(user), r.Key, cmd.Time)
 	case err != nil && !l.hasGap:
+	case c.Add != nil:
+		s.addReplacedClient(l, before.Identity(c.Add.User()), c.Add.Key, cmd.Time)
 	case c.RevokeToken != "":
 		l.add(Revocation{Token: c.RevokeToken}, cmd.Time)
 	case c.Revoke != "" && !followsRemoval(cmd, c.Revoke):
-		s.addIdentity(l, before.Identity(c.Revoke), cmd.Time)
+		s.addIdentity(l, before.Identity(c.Revoke), cmd.Time, false)
 	}
 }
 
@@ -271,14 +271,22 @@ func followsRemoval(c machine.Command, user string) bool {
 	return c.AuthRevision == 0 && (kind == enroll.Member || kind == enroll.Client && isAdmin && c.User == auth.Root)
 }
 
+// addReplacedClient collects the revocation of old, which may be nil, if it is a client whose name
+// goes to another key.
+func (s *revocationSearch) addReplacedClient(l *laterLog, old *enroll.Identity, key enroll.Digest, at int64) {
+	if old != nil && old.Kind == enroll.Client && old.Key != key {
+		s.addIdentity(l, old, at, true)
+	}
+}
+
 // addIdentity collects the revocation of ended, which may be nil. Another history may have revoked
 // a key that the restored identity had already replaced.
-func (s *revocationSearch) addIdentity(l *laterLog, ended *enroll.Identity, at int64) {
+func (s *revocationSearch) addIdentity(l *laterLog, ended *enroll.Identity, at int64, replaced bool) {
 	if ended == nil {
 		return
 	}
 	if id := s.res.View.Auth.Identity(ended.User()); id != nil && !slices.Contains(id.Former, ended.Key) {
-		l.add(Revocation{User: id.User()}, at)
+		l.add(Revocation{User: id.User(), Replaced: replaced}, at)
 	}
 }
 
@@ -288,12 +296,12 @@ func (s *revocationSearch) searchBase(l *laterLog) {
 		switch id := l.state.Identity(old.User()); {
 		case id == nil:
 		case id.Revoked != 0 && !id.Reset && !endedByRemoval(l.state, id):
-			s.addIdentity(l, id, id.Revoked)
-		case id.Kind == enroll.Member || id.Token == "":
-			// Members replace their own keys, and those of admin profiles.
+			s.addIdentity(l, id, id.Revoked, false)
+		case id.Kind == enroll.Member:
+			// Members replace their own keys.
 		case slices.Contains(id.Former, old.Key) && !s.enrolled[auth.HostKey{User: id.User(), Key: id.Key}]:
 			// The name has enrolled again in the gap, which hides whether a host was revoked first.
-			s.addIdentity(l, old, id.Enrolled)
+			s.addIdentity(l, old, id.Enrolled, true)
 		}
 	}
 	for _, g := range l.state.Grants() {

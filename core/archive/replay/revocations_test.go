@@ -121,6 +121,12 @@ func (h *enrolledHistory) enroll(user, version string) {
 	h.redeem(h.token(enroll.Grant{Kind: kind, Name: name, Uses: 1}), user, version)
 }
 
+// replaceAdmins does what --new-admin-profile does, without and with --join-enroll.
+func (h *enrolledHistory) replaceAdmins() {
+	h.add("client:admin", "2")
+	h.add("client:admin-on-m2", "2")
+}
+
 // removeMemberAndExpireHost ends identities without an operator's revocation.
 func (h *enrolledHistory) removeMemberAndExpireHost() {
 	h.byMember(auth.Root, auth.Change{Revoke: "client:admin-on-m2"})
@@ -185,7 +191,7 @@ func (list buckets) Each(name string, fn func(key, value []byte) error) error {
 func TestARestoreRepeatsTheLaterRevocations(t *testing.T) {
 	for name, c := range map[string]struct {
 		later func(h *enrolledHistory)
-		want  string // "shared" stands for that token
+		want  string // "shared" stands for that token, and * marks a replaced key
 		note  string
 	}{
 		"nothing later": {later: func(*enrolledHistory) {}},
@@ -202,19 +208,25 @@ func TestARestoreRepeatsTheLaterRevocations(t *testing.T) {
 			h.revoke("client:anne")
 			h.enroll("client:anne", "2")
 		}},
-		"a replaced client": {want: "client:anne", later: func(h *enrolledHistory) { h.enroll("client:anne", "2") }},
-		"a client replaced in a gap": {want: "client:anne", later: func(h *enrolledHistory) {
+		"a replaced client": {want: "client:anne*", later: func(h *enrolledHistory) { h.enroll("client:anne", "2") }},
+		"a client replaced in a gap": {want: "client:anne*", later: func(h *enrolledHistory) {
 			h.inGap(func() { h.enroll("client:anne", "2") })
 		}},
-		"a client replaced after a restore": {want: "client:anne", later: func(h *enrolledHistory) {
+		"a client replaced after a restore": {want: "client:anne*", later: func(h *enrolledHistory) {
 			h.fork(1)
 			h.Base()
 			h.enroll("client:anne", "2")
 		}},
-		"a token for the same key, and rewritten admin profiles": {later: func(h *enrolledHistory) {
+		"new admin profiles": {want: "client:admin* client:admin-on-m2*", later: (*enrolledHistory).replaceAdmins},
+		"new admin profiles in a gap": {want: "client:admin* client:admin-on-m2*", later: func(h *enrolledHistory) {
+			h.inGap(func() {
+				h.replaceAdmins()
+				h.removeMemberAndExpireHost()
+			})
+		}},
+		"a token for the same key, and members' new keys": {later: func(h *enrolledHistory) {
 			h.enroll("client:anne", "1")
-			h.add("client:admin", "2")
-			h.add("client:admin-on-m2", "2")
+			h.add("member:m2", "2")
 			h.enroll("member:m4", "2")
 		}},
 		"refused commands": {later: (*enrolledHistory).refusedCommands},
@@ -245,7 +257,7 @@ func TestARestoreRepeatsTheLaterRevocations(t *testing.T) {
 			h.inGap(h.put)
 		}},
 		"a removal and an expiry in a gap": {later: func(h *enrolledHistory) { h.inGap(h.removeMemberAndExpireHost) }},
-		"in and after a gap": {want: "client:anne shared agent:h1 link:eu", later: func(h *enrolledHistory) {
+		"in and after a gap": {want: "client:anne shared agent:h1* link:eu", later: func(h *enrolledHistory) {
 			h.inGap(func() {
 				h.revoke("client:anne")
 				h.byOperator(auth.Change{RevokeToken: h.shared})
@@ -263,7 +275,7 @@ func TestARestoreRepeatsTheLaterRevocations(t *testing.T) {
 			h.Base()
 			h.revoke("link:eu")
 		}},
-		"a drill's new admin profile": {later: func(h *enrolledHistory) {
+		"a new admin profile after a restore": {want: "client:admin*", later: func(h *enrolledHistory) {
 			h.fork(1)
 			h.add("client:admin", "2")
 			h.Base()
@@ -317,11 +329,12 @@ func TestARestoreRepeatsTheLaterRevocations(t *testing.T) {
 			})
 			must.Do(t, err)
 			view, repeated := out.View, out.Repeated
-			var named []string
+			var named, marked []string
 			for _, r := range repeated {
 				named = append(named, cmp.Or(r.User, strings.Replace(r.Token, h.shared, "shared", 1)))
+				marked = append(marked, named[len(named)-1]+map[bool]string{true: "*"}[r.Replaced])
 			}
-			if got := strings.Join(named, " "); got != c.want {
+			if got := strings.Join(marked, " "); got != c.want {
 				t.Errorf("repeated %q, want %q", got, c.want)
 			}
 			for _, id := range h.moment.Auth.Identities() {
@@ -380,7 +393,12 @@ func TestARestoreNamesTheAccessThatItGivesBack(t *testing.T) {
 		for _, user := range []string{"dora", "emil", "finn"} {
 			as(auth.Root, &request{AuthUserAdd: &pb.AuthUserAddRequest{Name: user, HashedPassword: "b2xk"}})
 		}
-		as(auth.Root, grant("finn", "app"), grant("client:anne", "app"))
+		as(auth.Root, grant("finn", "app"), grant("client:anne", "app"), grant("client:bob", "app"))
+		as(auth.Root, &request{AuthRoleAdd: &pb.AuthRoleAddRequest{Name: "team"}})
+		for _, key := range []string{"a", "b", "c"} {
+			p := &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte(key)}
+			as(auth.Root, &request{AuthRoleGrantPermission: &pb.AuthRoleGrantPermissionRequest{Name: "team", Perm: p}})
+		}
 		h.put()
 		at := moment.Moment{Revision: h.Machine.Publish().KV.Rev()}
 
@@ -389,10 +407,12 @@ func TestARestoreNamesTheAccessThatItGivesBack(t *testing.T) {
 			as(auth.Root, &request{AuthUserDelete: &pb.AuthUserDeleteRequest{Name: "dora"}},
 				&request{AuthUserChangePassword: password},
 				withdraw("client:anne", "app"), permit(authpb.Permission_READ),
-				withdraw("finn", "app"), grant("finn", "app"))
+				withdraw("finn", "app"), grant("finn", "app"),
+				withdraw("client:bob", "app"), grant("client:bob", auth.Root),
+				&request{AuthRoleDelete: &pb.AuthRoleDeleteRequest{Role: "team"}},
+				&request{AuthRoleAdd: &pb.AuthRoleAddRequest{Name: "team"}})
 			as("emil", &request{AuthUserDelete: &pb.AuthUserDeleteRequest{Name: "finn"}}) // refused
-			h.add("client:admin", "2")
-			h.add("client:admin-on-m2", "2")
+			h.enroll("member:m4", "2")
 			h.removeMemberAndExpireHost()
 		}
 		if hasGap {
@@ -406,8 +426,9 @@ func TestARestoreNamesTheAccessThatItGivesBack(t *testing.T) {
 		res := must.Get(replay.Restore(t.Context(), h.Vault, at, replay.Options{Timeline: h.first}))
 		out := must.Get(replay.RepeatRevocations(t.Context(), h.Vault, res, time.Time{}, nil))
 		want := []string{
+			"user dora was deleted", "user emil got another password",
 			"client:anne lost the role app", `role app lost the permission to write "k"`,
-			"the key of client:admin was replaced or revoked", "user dora was deleted", "user emil got another password",
+			`role team lost 3 permissions, such as to read and write "a"`,
 		}
 		if !slices.Equal(out.Regained, want) || len(out.Repeated) > 0 {
 			t.Errorf("with a gap: %t: named %q, want %q; repeated %v", hasGap, out.Regained, want, out.Repeated)

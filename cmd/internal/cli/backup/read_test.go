@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/musterhq/muster/cmd/internal/cli/backup"
 	"github.com/musterhq/muster/cmd/internal/cli/ctl"
 	"github.com/musterhq/muster/core/archive/replay/replaytest"
@@ -184,6 +186,44 @@ func TestRestoreRepeatsALaterRevocationUnlessToldNotTo(t *testing.T) {
 	}
 	if clusterID(t, direct) != clusterID(t, viaFile) {
 		t.Error("the data directory and the snapshot hold different clusters")
+	}
+}
+
+func TestRestoreRevokesAReplacedAdminProfileAndNamesEveryDeletedUser(t *testing.T) {
+	h, ca := smallHistory(t), []byte("ca")
+	change := func(c auth.Change) { h.Entry(machine.Command{Kind: machine.Enrollment, Body: c.Encode()}) }
+	change(auth.Change{SetTrust: &auth.TrustChange{Trust: enroll.Trust{
+		Generation: 1, Current: enroll.Authority{Client: ca, Peer: ca}, Lineage: [][]byte{ca}, Lifetime: 1,
+	}}})
+	addAdmin := func(name, key string) {
+		change(auth.Change{Add: &enroll.Identity{
+			Kind: enroll.Client, Name: name, Key: enroll.Sum([]byte(key)),
+			Rights: enroll.Rights{Roles: []string{auth.Root}},
+		}})
+	}
+	addAdmin("admin-on-m1", "lost")
+	addAdmin("admin-on-m2", "other")
+	const users = 60
+	for i := range users {
+		add := &pb.AuthUserAddRequest{Name: fmt.Sprint("u", i), HashedPassword: "b2xk"}
+		h.Entry(replaytest.Command(machine.AuthChange, &pb.InternalRaftRequest{AuthUserAdd: add}))
+	}
+	h.Entry(replaytest.Put("d", "4"))
+	addAdmin("admin-on-m1", "new")
+	for i := range users {
+		remove := &pb.AuthUserDeleteRequest{Name: fmt.Sprint("u", i)}
+		h.Entry(replaytest.Command(machine.AuthChange, &pb.InternalRaftRequest{AuthUserDelete: remove}))
+	}
+	h.Segment()
+
+	dir := filepath.Join(t.TempDir(), "m")
+	out := must.Get(read(t, h, "restore", "--at=5", "--data-dir", dir))
+	wantText(t, out, "Revoked client:admin-on-m1, whose key was replaced", "--new-admin-profile")
+	if got := strings.Count(out, " was deleted"); got != users {
+		t.Errorf("the restore names %d deleted users, want %d:\n%s", got, users, out)
+	}
+	if must.Get(node.StoppedState(vfs.OS(), dir)).Auth.Admits("client:admin-on-m1", enroll.Sum([]byte("lost"))) {
+		t.Error("the lost profile works again")
 	}
 }
 

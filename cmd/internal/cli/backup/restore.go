@@ -8,7 +8,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"time"
 
@@ -19,14 +18,12 @@ import (
 	"github.com/musterhq/muster/cmd/internal/cli/restoreflags"
 	"github.com/musterhq/muster/cmd/internal/support/help"
 	"github.com/musterhq/muster/core/archive/replay"
-	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/node/snapshot"
 	"github.com/musterhq/muster/internal/base/moment"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/files/atomicfile"
-	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/process/config"
 )
 
@@ -56,9 +53,9 @@ names the revisions to choose from. If a copy of the cluster wrote to the same a
 state may be the copy's: a warning then names the timelines to choose from.
 
 The command repeats the archive's later revocations of identities and tokens, and names them. A client
-whose key was replaced with a token counts as revoked. Later changes to users, passwords, roles and
-host groups are undone: the command names those that give access back, so that you can repeat them. It
-repeats no removal of a member or expiry of a host.
+whose key was replaced counts as revoked. Later changes to users, passwords, roles and host groups
+are undone: the command names those that give access back, so that you can repeat them. It repeats no
+removal of a member or expiry of a host.
 
 The flags that describe the member are those of 'muster ctl snapshot restore'. For several members,
 restore the same moment on each host, with the same --initial-cluster; the first restore prints the
@@ -143,37 +140,37 @@ func (o *restoreOptions) replay(ctx context.Context, cmd *cobra.Command) (replay
 	if o.revocationsUntil.IsZero() {
 		o.revocationsUntil = res.Time
 	}
+	endsAdmin := false
 	for _, r := range later.Repeated {
-		termescape.Fprintf(cmd.OutOrStdout(), "Repeated the revocation of %s from %s\n",
-			r.Subject(), moment.Format(r.Time))
+		format := "Repeated the revocation of %s from %s\n"
+		if r.Replaced {
+			format = "Revoked %s, whose key was replaced at %s\n"
+		}
+		termescape.Fprintf(cmd.OutOrStdout(), format, r.Subject(), moment.Format(r.Time))
 		o.revocationsUntil = r.Time
+		if id := res.View.Auth.Identity(r.User); id != nil && id.IsAdmin() {
+			endsAdmin = true
+		}
 	}
 	warnOfRegainedAccess(cmd.ErrOrStderr(), later.Regained)
-	if hasAdministrator(res.View) && !hasAdministrator(later.View) {
-		fmt.Fprintln(cmd.ErrOrStderr(), "Warning: no identity with the root role remains. "+
-			"Unless you have a root password, start the restored member once with --new-admin-profile.")
+	// The administrators that remain may be out of reach, like those of the other members.
+	if endsAdmin {
+		fmt.Fprintln(cmd.ErrOrStderr(), "Note: if no administrator has a working profile after these revocations, "+
+			"start the restored member once with --new-admin-profile. With --join-enroll, it writes one by itself.")
 	}
 	res.View = later.View
 	return res, nil
 }
 
 func warnOfRegainedAccess(w io.Writer, changes []string) {
-	const limit = 50
 	if len(changes) == 0 {
 		return
 	}
 	fmt.Fprintln(w, "Warning: the restore undoes these later changes, and so gives access back. "+
 		"Repeat those that you still want:")
-	for _, change := range changes[:min(len(changes), limit)] {
+	for _, change := range changes {
 		termescape.Fprintf(w, "  - %.300s\n", change)
 	}
-	if len(changes) > limit {
-		fmt.Fprintf(w, "  - and %d more: 'muster backup log' lists the archive's changes\n", len(changes)-limit)
-	}
-}
-
-func hasAdministrator(v *machine.View) bool {
-	return slices.ContainsFunc(v.Auth.Identities(), (*enroll.Identity).IsAdmin)
 }
 
 func (o *restoreOptions) writeDataDir(ctx context.Context, cmd *cobra.Command) (err error) {

@@ -60,9 +60,9 @@ func ChangedLines(old, now []byte) (d Diff) {
 }
 
 var (
-	// setting matches "name: value", "name = value", "name value;" and the head of a section. A name
-	// has no digits, so that the start of a random token is not taken for one.
-	setting = regexp.MustCompile(`^(?:- |export )?[A-Za-z_.-]+(?::$|:\s+(.*)|\s*=\s*([^=].*)|\s+(.*[;{]))$`)
+	// setting matches "name: value" and "name = value". A name is short, in one case and without
+	// digits, so that a token or a password is not taken for one.
+	setting = regexp.MustCompile(`^(?:- |export )?(?:[a-z_.-]{1,16}|[A-Z_]{1,16})(?::\s+|\s*=\s*)([^=].*)$`)
 	// prose matches a comment of plain words. Any other comment may be a disabled setting.
 	prose = regexp.MustCompile(`^(?:#|//|;) [A-Za-z ,.]*$`)
 )
@@ -103,9 +103,9 @@ func Quotable(value []byte) (secrets, lines []string) {
 			lines = append(lines, line)
 		case m == nil:
 			walk(line)
-		case m[1]+m[2]+m[3] != "": // not the head of a section
+		default:
 			lines = append(lines, line)
-			walk(m[1] + m[2] + m[3])
+			walk(m[1])
 		}
 	}
 	return secrets, lines

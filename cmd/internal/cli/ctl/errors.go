@@ -168,12 +168,12 @@ func errorText(err error) string {
 		switch text := e.Status.Message(); {
 		case strings.HasPrefix(text, "etcdserver: "):
 			return text
-		case e.Status.Code() == codes.Unauthenticated && strings.HasPrefix(text, "muster: "):
-			return strings.TrimPrefix(text, "muster: ")
 		case e.Status.Code() == codes.DeadlineExceeded:
 			return context.DeadlineExceeded.Error()
 		case e.Status.Code() == codes.Canceled:
 			return context.Canceled.Error()
+		case strings.HasPrefix(text, "muster: "):
+			return strings.TrimPrefix(text, "muster: ")
 		default:
 			return e.Status.Err().Error()
 		}

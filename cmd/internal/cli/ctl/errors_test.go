@@ -36,9 +36,13 @@ func TestADeferredLoginDoesNotBlameThePassword(t *testing.T) {
 	}
 }
 
-func TestARefusedCertificateIsReportedWithoutTheStatusCode(t *testing.T) {
-	const text = "the client certificate is refused: client:anne was revoked"
-	if got := message(&sdk.Error{Status: status.New(codes.Unauthenticated, "muster: "+text)}); got != text {
-		t.Errorf("got %q, want %q", got, text)
+func TestMustersOwnErrorsAreReportedWithoutTheStatusCode(t *testing.T) {
+	for code, text := range map[codes.Code]string{
+		codes.Unauthenticated:    "the client certificate is refused: client:anne was revoked",
+		codes.FailedPrecondition: "authentication stays enabled",
+	} {
+		if got := message(&sdk.Error{Status: status.New(code, "muster: "+text)}); got != text {
+			t.Errorf("got %q, want %q", got, text)
+		}
 	}
 }

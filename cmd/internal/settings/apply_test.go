@@ -29,7 +29,7 @@ type rig struct {
 var users = []string{"ann", "bob", "a: b"}
 
 func newRig(tb testing.TB) rig {
-	r := rig{tb, Cluster{mustertest.Start(tb, 1).Client(), time.Minute}}
+	r := rig{tb, Cluster{Client: mustertest.Start(tb, 1).Client(), Timeout: time.Minute}}
 	for _, name := range users {
 		add := &pb.AuthUserAddRequest{Name: name, Options: &authpb.UserAddOptions{NoPassword: true}}
 		must.Have(r.auth().UserAdd(tb.Context(), add))(tb)

@@ -18,6 +18,8 @@ import (
 // A Cluster is a connection to a cluster, with the caller's identity.
 type Cluster struct {
 	Client *sdk.Client
+	// Login is the user as whom Client logs in, if any.
+	Login string
 	// Timeout limits one request.
 	Timeout time.Duration
 }

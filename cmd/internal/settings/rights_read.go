@@ -36,7 +36,13 @@ func (c Cluster) Caller(ctx context.Context) (string, error) {
 	if names := trailer.Get(v3rpc.WhoAmIKey); len(names) > 0 {
 		return cmp.Or(names...), nil
 	}
-	return "", err
+
+	// The call has failed, or a proxy has dropped the trailer.
+	status, statusErr := call(ctx, c, c.auth().AuthStatus, &pb.AuthStatusRequest{})
+	if statusErr == nil && !status.GetEnabled() {
+		return "", nil
+	}
+	return c.Login, err
 }
 
 // readUsers makes each user a holder, even one without roles.

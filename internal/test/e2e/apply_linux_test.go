@@ -227,3 +227,16 @@ func TestSettingsHaveAllQuotasOrFailThroughAProxy(t *testing.T) {
 		}
 	}
 }
+
+func TestApplyKnowsItsCallerThroughAProxy(t *testing.T) {
+	t.Parallel()
+	m := startCluster(t, 1).Members[0]
+	proxy := startGRPCProxy(t, "--endpoints", m.Client)
+	mustCtl(t, proxy, "settings")
+
+	enableAuth(t, m, "user add anne:pass")
+	mustCtl(t, m.Client, "--user=root:p", "user", "grant-role", "anne", "root")
+	r := runProgram(t, nil, "version: 1\nholders: {anne: []}\nend: true\n",
+		muster, "ctl", "--endpoints", proxy, "--user=anne:pass", "apply", "-", "--yes")
+	requireText(t, r.stderr, "you would lose your own root role")
+}

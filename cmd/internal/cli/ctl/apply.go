@@ -55,7 +55,7 @@ or an auditor's.`,
 
 // settings returns the cluster to which the command has connected.
 func (v *invocation) settings() settings.Cluster {
-	return settings.Cluster{Client: v.client, Timeout: v.g.commandTimeout}
+	return settings.Cluster{Client: v.client, Login: v.cfg.Username, Timeout: v.g.commandTimeout}
 }
 
 func settingsError(err error) error {

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -29,22 +30,27 @@ func Decode(b []byte) []byte {
 	return text
 }
 
-// IsGarbled reports whether decoded text shows signs of a wrong encoding: invalid UTF-8, U+FFFD, or
-// the NUL bytes of UTF-16 without a mark. Such a password is not the one that its owner would type.
-func IsGarbled(text string) bool { return strings.ContainsAny(text, "\x00\uFFFD") }
+// IsGarbled reports whether text, which was decoded from source, shows signs of a wrong encoding:
+// invalid UTF-8, the NUL bytes of UTF-16 without a mark, or a U+FFFD that decoding has added. Such a
+// password is not the one that its owner would type.
+func IsGarbled(text string, source []byte) bool {
+	return !utf8.ValidString(text) || strings.Contains(text, "\x00") || HasReplacement(text, source)
+}
+
+// HasReplacement reports whether [Decode] has replaced invalid UTF-16 in this part of source.
+func HasReplacement(text string, source []byte) bool {
+	return strings.Contains(text, "\uFFFD") && !bytes.Contains(source, []byte("\uFFFD"))
+}
 
 // Text decodes and validates b, and returns it with \n as the line ending.
 func Text(b []byte) (string, error) {
 	text := strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(Decode(b)))
-	if utf8.Valid(b) && bytes.IndexByte(b, 0) < 0 { // any U+FFFD is then the author's
+	if !IsGarbled(text, b) {
 		return text, nil
 	}
-	for i, line := range strings.Split(text, "\n") {
-		if IsGarbled(line) {
-			return "", fmt.Errorf("line %d: %w", i+1, ErrNotUTF8)
-		}
-	}
-	return text, nil
+	lines := strings.Split(text, "\n")
+	first := slices.IndexFunc(lines, func(line string) bool { return IsGarbled(line, b) })
+	return "", fmt.Errorf("line %d: %w", first+1, ErrNotUTF8)
 }
 
 // Read returns the contents of the named file, normalized as by [Text].

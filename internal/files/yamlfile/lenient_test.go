@@ -16,6 +16,7 @@ func TestFilesThatEarlierReleasesReadAreAccepted(t *testing.T) {
 		"version: 'a'#b\ntags: [c]#d":       {Version: "a", Tags: []string{"c"}},
 		"version: a]#b\n# \xfc":             {Version: "a]#b"},
 		"meta: {a:1,b:c:2, 'd:e'}":          {Meta: map[string]string{"a": "1", "b": "c:2", "d:e": ""}},
+		"\xff\xfe#\x00\xfd\xff":             {}, // U+FFFD in UTF-16
 		"rise: 100.0":                       {Rise: 100},
 		"rise: 1.2e+02":                     {Rise: 120},
 	} {

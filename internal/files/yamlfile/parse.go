@@ -84,7 +84,7 @@ func Parse(data []byte) (Value, error) {
 func parseLenient(data []byte) (Value, error) {
 	v, err := parseStrict(data)
 	if err != nil {
-		if repaired, ok := parseRepaired(data); ok {
+		if repaired, ok := parseRepaired(textfile.Decode(data)); ok {
 			return repaired, nil
 		}
 	}

@@ -124,7 +124,7 @@ func TestErrorsNameLineAndField(t *testing.T) {
 		"tags: [a, b\nrise: 1":           "line 2: a list or section in brackets isn't closed",
 		"version: \"a\" b":               "line 1: the indentation is wrong, or something follows",
 		"version: M\xfcller":             "line 1: the file is not valid UTF-8",
-		"v\x00e\x00r\x00s\x00:\x00 \x00": "saved as UTF-16",
+		"v\x00e\x00r\x00s\x00:\x00 \x00": "line 1: the file is not valid UTF-8",
 		"<<: 1":                          "expected the alias of a section",
 		"nonsense":                       `found "nonsense": expected key-value pairs`,
 	} {

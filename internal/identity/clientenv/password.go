@@ -28,7 +28,7 @@ func ReadPassword(file string) (string, error) {
 	switch {
 	case line == "":
 		return "", fmt.Errorf("password file %s: the first line is empty: put the password on the first line", file)
-	case textfile.IsGarbled(line):
+	case textfile.IsGarbled(line, text):
 		return "", fmt.Errorf("password file %s is not valid UTF-8: save it as UTF-8", file)
 	}
 	return line, nil

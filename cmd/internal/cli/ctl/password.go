@@ -51,8 +51,9 @@ func AskSecret(stdin io.Reader, in *bufio.Reader, out io.Writer, prompt string) 
 	if err != nil && (!errors.Is(err, io.EOF) || line == "") {
 		return "", err
 	}
-	line = strings.TrimRight(string(textfile.Decode([]byte(line))), "\r\n")
-	if strings.Contains(line, "\uFFFD") { // other bytes may be those of an export's passphrase
+	source := []byte(line)
+	line = strings.TrimRight(string(textfile.Decode(source)), "\r\n")
+	if textfile.HasReplacement(line, source) { // other bytes may be those of an export's passphrase
 		return "", fmt.Errorf("standard input: %w", textfile.ErrNotUTF8)
 	}
 	return line, nil

@@ -224,13 +224,14 @@ func newPassword(v *invocation, user string, interactive bool) (string, error) {
 	if !interactive {
 		var word string
 		_, err := fmt.Fscan(v.in, &word)
-		if word = string(textfile.Decode([]byte(word))); word == "" {
+		source := []byte(word)
+		if word = string(textfile.Decode(source)); word == "" {
 			return "", &failure{
 				code: exitInput, text: fmt.Sprintf("no password for user %s in the input", user), cause: err,
 				hint: "standard input is empty; check the file or variable that supplies the password",
 			}
 		}
-		if textfile.IsGarbled(word) {
+		if textfile.IsGarbled(word, source) {
 			return "", &failure{code: exitInput, text: fmt.Sprintf("the password for user %s is not valid UTF-8", user), hint: "save the file as UTF-8"}
 		}
 		return word, nil

@@ -184,6 +184,23 @@ func (i *Issuer) revokeRemoved(ctx context.Context) error {
 	return nil
 }
 
+// revokeRemovedNow is revokeRemoved for a request that cannot wait for the leader's next poll.
+func (i *Issuer) revokeRemovedNow(ctx context.Context) error {
+	for len(removedMembers(i.node.View())) > 0 {
+		if err := i.revokeRemoved(ctx); err != nil && !errors.Is(err, errConflict) {
+			return err
+		}
+	}
+	return nil
+}
+
+// isRemovedAdmin reports whether user is the administrator of one of the [removedMembers].
+func isRemovedAdmin(v *machine.View, user string) bool {
+	return slices.ContainsFunc(removedMembers(v), func(id *enroll.Identity) bool {
+		return user == enroll.User(enroll.Client, enroll.AdminOf(id.Name))
+	})
+}
+
 // revokeMember revokes the identity of a member that is not in the cluster. It first records in the
 // trust that the member had the keys, because a new member of that name replaces the identity.
 func (i *Issuer) revokeMember(ctx context.Context, by access.Caller, id *enroll.Identity) error {

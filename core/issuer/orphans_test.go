@@ -188,3 +188,19 @@ func TestRemovingAMemberEndsTheTokensOfItsAdministrator(t *testing.T) {
 		t.Error("the token is in effect")
 	}
 }
+
+func TestTheTokenOfARemovedMembersAdministratorIsRefusedBeforeTheNextPoll(t *testing.T) {
+	t.Parallel()
+	m, key := withoutPolls(t), must.Get(newKey())
+	m.send(key, redeeming(m.token(enroll.Member, "m9", 1), "m9"))
+	m.addAdministrator(enroll.AdminOf("m9"))
+	token := m.tokenBy("client:admin-on-m9", enroll.TokenRequest{Kind: enroll.Client, Uses: 1, Rights: rootRights})
+	// A member that has reported and is not in the cluster was removed.
+	id := m.node.View().Auth.Identity("member:m9")
+	report := &auth.Report{User: id.User(), Key: id.Key, Stored: enroll.Stored{Generation: 1, NotAfter: 1}}
+	check(t, m.propose(soon(t), self, &auth.Change{Report: report}))
+
+	if r := m.send(must.Get(newKey()), redeeming(token, "shop")); r.Refusal == nil || !m.hasRevoked(token) {
+		t.Errorf("the token is in effect; the refusal is %v", r.Refusal)
+	}
+}

@@ -123,6 +123,11 @@ func (i *Issuer) redeem(ctx context.Context, v *machine.View, ring *keyring.Keyr
 		}
 	}
 	if (c.Kind == enroll.Client || c.Kind == enroll.Member) && c.isKnown(v.Auth) {
+		if g := v.Auth.Grant(c.Token); g != nil && isRemovedAdmin(v, g.By) {
+			if err := i.revokeRemovedNow(ctx); err != nil {
+				return none, err
+			}
+		}
 		if err := i.revokeOrphans(ctx, ""); err != nil {
 			return none, err
 		}

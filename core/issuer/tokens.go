@@ -3,7 +3,6 @@ package issuer
 import (
 	"cmp"
 	"context"
-	"errors"
 	"net/url"
 	"slices"
 
@@ -27,8 +26,8 @@ func (i *Issuer) createToken(ctx context.Context, v *machine.View, r enroll.Toke
 	}
 	// A revocation shuts out the tokens that exist by then. The leader revokes a removed member only
 	// at its next poll, which must not come after the token for that member's successor.
-	for r.Kind == enroll.Member && len(removedMembers(i.node.View())) > 0 {
-		if err := i.revokeRemoved(ctx); err != nil && !errors.Is(err, errConflict) {
+	if r.Kind == enroll.Member {
+		if err := i.revokeRemovedNow(ctx); err != nil {
 			return enroll.TokenResponse{}, err
 		}
 	}

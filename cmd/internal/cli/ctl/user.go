@@ -224,14 +224,14 @@ func newPassword(v *invocation, user string, interactive bool) (string, error) {
 	if !interactive {
 		var word string
 		_, err := fmt.Fscan(v.in, &word)
-		source := []byte(word)
-		if word = string(textfile.Decode(source)); word == "" {
+		if word = string(textfile.Decode([]byte(word))); word == "" {
 			return "", &failure{
 				code: exitInput, text: fmt.Sprintf("no password for user %s in the input", user), cause: err,
 				hint: "standard input is empty; check the file or variable that supplies the password",
 			}
 		}
-		if textfile.IsGarbled(word, source) {
+		// Fscan has replaced invalid bytes, so no U+FFFD counts as the author's.
+		if textfile.IsGarbled(word, nil) {
 			return "", &failure{code: exitInput, text: fmt.Sprintf("the password for user %s is not valid UTF-8", user), hint: "save the file as UTF-8"}
 		}
 		return word, nil

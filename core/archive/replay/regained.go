@@ -80,7 +80,7 @@ func (f *findings) addRights(holder string, had, has enroll.Rights) {
 	f.addLost(holder, "service", had.Services, has.Services, "*/*")
 }
 
-// addRole adds at most one line, however many permissions the role has lost.
+// addRole adds one line with all permissions that the role has lost.
 func (f *findings) addRole(had, has *authpb.Role) {
 	if has == nil {
 		f.addRightf("role %s was deleted", had.Name)
@@ -100,10 +100,8 @@ func (f *findings) addRole(had, has *authpb.Role) {
 			lost = append(lost, strings.Join(verbs, " and ")+" "+describeKeys(p))
 		}
 	}
-	if len(lost) == 1 {
-		f.addRightf("role %s lost the permission to %s", had.Name, lost[0])
-	} else if len(lost) > 1 {
-		f.addRightf("role %s lost %d permissions, such as to %s", had.Name, len(lost), lost[0])
+	if len(lost) > 0 {
+		f.addRightf("role %s lost the permission to %s", had.Name, strings.Join(lost, ", to "))
 	}
 }
 

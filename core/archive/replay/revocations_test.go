@@ -428,7 +428,7 @@ func TestARestoreNamesTheAccessThatItGivesBack(t *testing.T) {
 		want := []string{
 			"user dora was deleted", "user emil got another password",
 			"client:anne lost the role app", `role app lost the permission to write "k"`,
-			`role team lost 3 permissions, such as to read and write "a"`,
+			`role team lost the permission to read and write "a", to read and write "b", to read and write "c"`,
 		}
 		if !slices.Equal(out.Regained, want) || len(out.Repeated) > 0 {
 			t.Errorf("with a gap: %t: named %q, want %q; repeated %v", hasGap, out.Regained, want, out.Repeated)

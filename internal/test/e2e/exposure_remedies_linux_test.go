@@ -73,7 +73,8 @@ func TestAGatewayWithoutIPv6UsesANamesOtherAddressOrDoesNotStart(t *testing.T) {
 				s.args("gateway start --listen-addr "+exposedPort+" --endpoints https://"+endpoint)...)
 		}
 		for _, endpoint := range []string{"[::1]:2379", "localhost:3379"} {
-			runProgram(s.T, nil, "", "unshare", gateway(endpoint)...).says(s.T, 1, "another address", "--allow-insecure")
+			r := runProgram(s.T, nil, "", "unshare", gateway(endpoint)...)
+			r.says(s.T, 1, "another address", "--allow-insecure")
 		}
 		start(s.T, program.NewOutput(), s.dir, nil, "unshare", gateway("localhost:2379")...).
 			Await(s.T, waitTimeout, "agent is ready")

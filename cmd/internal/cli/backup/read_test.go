@@ -257,7 +257,8 @@ func TestThePrintedFlagsGiveTheOtherMembersTheSameData(t *testing.T) {
 			change(auth.Change{Revoke: "client:ben"})
 			h.Segment()
 			h.Base()
-			if out = restore("b", hint[1]); !strings.Contains(flags, "skip") {
+			out = restore("b", hint[1])
+			if !strings.Contains(flags, "skip") {
 				wantText(t, out, "gives access back", "client:ben was revoked")
 			}
 			if clusterID(t, filepath.Join(dir, "a")) != clusterID(t, filepath.Join(dir, "b")) {

@@ -11,7 +11,11 @@ export async function startApp() {
   const server = createServer((_, response) => response.writeHead(failure ? 503 : 200).end(failure || 'ok'))
   await once(server.listen(0, '127.0.0.1').unref(), 'listening')
   return {
-    service: (name) => ({ name, ports: { http: server.address().port }, checks: [{ http: '/', interval: '1s', fall: 1, rise: 1, hide_body: false }] }),
+    service: (name) => ({
+      name,
+      ports: { http: server.address().port },
+      checks: [{ http: '/', interval: '1s', fall: 1, rise: 1, hide_body: false }],
+    }),
     fail: (message) => (failure = message),
   }
 }

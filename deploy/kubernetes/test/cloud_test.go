@@ -94,10 +94,13 @@ func TestGuideSuitsClouds(t *testing.T) {
 	c.await(`kubectl -n muster get pod -o jsonpath='{.items[?(@.metadata.deletionTimestamp)].metadata.name}' |
 	  xargs -r kubectl -n muster delete pod --force &> /dev/null # as a kubelet would
 	  kubectl -n muster`+updated, "2 6")
+	// Each deletion makes Kubernetes count again from its cache, which can lack a pod that is new.
+	const used = "kubectl -n muster get resourcequota muster-agent -o jsonpath='{.status.used.pods}'"
+	c.await(used, "6")
 	c.run(`kubectl -n muster run plain --image=other
 	  kubectl -n muster run critical --image=other \
 	    --overrides='{"spec": {"priorityClassName": "system-node-critical"}}'`)
-	c.await("kubectl -n muster get resourcequota muster-agent -o jsonpath='{.status.used.pods}'", "7")
+	c.await(used, "7")
 
 	c.step("send DNS queries to an agent that is not ready")
 	c.run(`pod=$(kubectl -n muster get pod --selector app.kubernetes.io/name=muster-agent -o name | sed -n 1p)

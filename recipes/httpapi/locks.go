@@ -20,6 +20,7 @@ import (
 // lock serves both lock and election requests. An election is implemented as a lock: the leader is
 // the lock's holder, and stores its value in its key.
 func (c *call) lock(ctx context.Context) error {
+	prefix, lane := waitqueue.Locate(c.q.PathValue("name"))
 	return c.grant(ctx, func(s *sdk.Session) (acquired, error) {
 		place, err := await(ctx, c, func(ctx context.Context, wait bool) (*waitqueue.Waiter, error) {
 			enter := waitqueue.EnterIfEmpty
@@ -27,7 +28,7 @@ func (c *call) lock(ctx context.Context) error {
 				enter = waitqueue.Enter
 			}
 			place, err := enter(ctx, waitqueue.Config{
-				Session: s, Prefix: c.name + "/", Value: c.body, Strict: true, Remote: true,
+				Session: s, Prefix: prefix, Lane: lane, Value: c.body, Strict: true, Remote: true,
 			})
 			return place, c.busyIf(err, waitqueue.ErrTaken)
 		})
@@ -74,13 +75,17 @@ func (c *call) acquirePermits(ctx context.Context) error {
 	})
 }
 
+// findHeldKey returns the key of the request's lease. Its place depends on whether the request that
+// created it ended the name in a slash; see waitqueue.Locate.
 func (c *call) findHeldKey(ctx context.Context) (sdk.KV, error) {
-	r, err := c.cfg.Client.Get(ctx, fmt.Sprintf("%s/%x-", c.name, c.numbers[lease]), sdk.WithPrefix(), sdk.WithLimit(1))
-	kv, ok := r.First()
-	if err == nil && !ok {
-		err = errNotHeld
+	for _, separator := range []string{"/", "//"} {
+		prefix := fmt.Sprintf("%s%s%x-", c.name, separator, c.numbers[lease])
+		r, err := c.cfg.Client.Get(ctx, prefix, sdk.WithPrefix(), sdk.WithLimit(1))
+		if kv, ok := r.First(); ok || err != nil {
+			return kv, err
+		}
 	}
-	return kv, err
+	return sdk.KV{}, errNotHeld
 }
 
 func (c *call) renew(ctx context.Context) error {

@@ -12,9 +12,9 @@ const slashLane = "/"
 
 // Locate returns Config.Prefix and Config.Lane for the named lock or election.
 //
-// Given the name "a/", etcd's clients write and wait under "a//". The HTTP API does both under
-// "a/". A waiter that writes under "a//" and waits on "a/" sees all of them, and all of them see
-// it.
+// Given the name "a/", etcd's clients write and wait under "a//". Clients of the name "a" do both
+// under "a/". A waiter that writes under "a//" and waits on "a/" sees all of them, and all of them
+// see it.
 func Locate(name string) (prefix, lane string) {
 	if strings.HasSuffix(name, "/") {
 		return name, slashLane

@@ -23,10 +23,12 @@ import signal
 import socket
 import ssl
 import sys
+import tempfile
 import threading
 import time
 import urllib.parse
 import uuid
+import weakref
 from collections.abc import AsyncIterator, Callable, Generator, Iterator
 from concurrent.futures import Future
 from typing import Any, NoReturn
@@ -105,16 +107,16 @@ class Hold:
         self.revision: int = grant["revision"]  # the token as a number
         self.lease: str = grant["lease"]
         self.ttl: int = grant["ttl"]
-        self._deadline = _SharedFloat(0)
+        self._deadline = _Deadline()
 
     @property
     def deadline(self) -> float:
-        """The end of the hold, by time.monotonic. A forked child sees its parent's renewals and release."""
+        """The end of the hold, by time.monotonic. A child process sees its parent's renewals and release."""
         return float(self._deadline.cell[0])
 
     @deadline.setter
     def deadline(self, value: float) -> None:
-        self._deadline.cell[0] = value
+        self._deadline.set(value)
 
     def held(self) -> bool:
         return time.monotonic() < self.deadline
@@ -968,15 +970,50 @@ class _ConfigReader:
             self.lease = ""
 
 
-class _SharedFloat:
-    """A number that forked children share. Pickling it makes a copy."""
+class _Deadline:
+    """A time that child processes share: forked ones through memory, and others through a file that pickling makes."""
 
-    def __init__(self, value: float) -> None:
+    def __init__(self, path: str = "") -> None:
         self.cell: Any = memoryview(mmap.mmap(-1, 8)).cast("d")
+        self.path = path
+        self.owner = 0 if path else os.getpid()
+        self.mirrors: list[Any] = []
+        if path:
+            with contextlib.suppress(OSError):  # the hold has ended, or is on another machine
+                self.cell = _map_float(path)
+
+    def set(self, value: float) -> None:
         self.cell[0] = value
+        self._update_mirrors()
+
+    def _update_mirrors(self) -> None:
+        for mirror in self.mirrors:
+            while mirror[0] != self.cell[0]:  # another thread may set the cell meanwhile
+                mirror[0] = self.cell[0]
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _SharedFloat, (self.cell[0],)
+        if not self.path:
+            if os.getpid() != self.owner:
+                raise TypeError("a forked child cannot pickle its parent's lock or item: pass its token or value")
+            descriptor, path = tempfile.mkstemp(prefix="muster-hold-")
+            weakref.finalize(self, _remove_file, path, self.owner)
+            with open(descriptor, "wb") as file:
+                file.write(bytes(8))
+            self.mirrors.append(_map_float(path))
+            self._update_mirrors()
+            self.path = path
+        return _Deadline, (self.path,)
+
+
+def _map_float(path: str) -> Any:
+    with open(path, "r+b") as file:
+        return memoryview(mmap.mmap(file.fileno(), 8)).cast("d")
+
+
+def _remove_file(path: str, owner: int) -> None:
+    if os.getpid() == owner:
+        with contextlib.suppress(OSError):
+            os.remove(path)
 
 
 class _StopHandler:

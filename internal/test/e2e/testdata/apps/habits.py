@@ -4,6 +4,7 @@ import asyncio
 import atexit
 import base64
 import copy
+import gc
 import hashlib
 import multiprocessing
 import os
@@ -105,6 +106,37 @@ class Forks(Case):
             self.assert_exit(self.start(hold.check), 0)
             child = self.start(lambda: eventually(lambda: not hold.held()))
         self.assert_exit(child, 0)
+
+    def test_a_spawned_child_follows_its_parents_lock(self):
+        for method in "spawn", "forkserver":
+            with self.subTest(method), multiprocessing.get_context(method).Pool(1) as pool:
+                with self.client.lock(self.name, ttl=6) as hold:
+                    first, pickled = hold.deadline, pickle.dumps(hold)
+                    eventually(lambda: hold.deadline > first)
+                    self.assertGreater(pool.apply(pickle.loads, [pickled]).deadline, first)
+                    self.assertTrue(pool.apply(muster.Hold.held, [hold]))
+                    follower = pickle.loads(pickled)
+                self.assertFalse(follower.held())
+                self.assertFalse(pool.apply(pickle.loads, [pickled]).held())
+
+    def test_a_pickled_item_ends_with_its_claim_and_leaves_no_file(self):
+        def handle(item):
+            copies.append(pickle.loads(pickle.dumps(item)))
+            copies.append(copies[0].held())
+            self.client.stop()
+
+        copies = []
+        self.client.put(self.name, "item")
+        self.client.work(self.name, handle)
+        item, held = copies
+        self.assertEqual((item.value, held, item.held()), (b"item", True, False))
+        gc.collect()
+        self.assertFalse(os.path.exists(item._deadline.path))
+        self.assertFalse(pickle.loads(pickle.dumps(item)).held())
+
+    def test_a_forked_child_cannot_pickle_its_parents_lock(self):
+        with self.client.lock(self.name) as hold:
+            self.assert_exit(self.start(lambda: self.assertRaises(TypeError, pickle.dumps, hold)), 0)
 
     def test_a_child_may_defer_its_termination(self):
         def save():
@@ -295,4 +327,5 @@ class EventLoops(Case, unittest.IsolatedAsyncioTestCase):
                 self.client.request("DELETE", f"/v1/locks/{self.name}?lease={hold.lease}")
 
 
-unittest.main()
+if __name__ == "__main__":
+    unittest.main()

@@ -69,7 +69,8 @@ func TestOneCommandChangesTheRightsOfAGroup(t *testing.T) {
 	// A token for one host's name keeps it in its group.
 	wantText(t, c.Ctl(t, "token", "create", "--for=agent", "--name=h1", "-w", "json"), `"group":"shop"`)
 	// A host that has joined another group does not move with its token.
-	c.run(t, "host-group add other", "host-group add third", "host-group join other h2", "host-group join third --token "+string(read(t, old)))
+	c.run(t, "host-group add other", "host-group add third")
+	c.run(t, "host-group join other h2 --force", "host-group join third --token "+string(read(t, old)))
 	wantText(t, c.Ctl(t, "host-group", "list"), "other, hosts=1", "third, hosts=0")
 	for command, want := range map[string]string{
 		"host-group delete shop":                               "is in the group shop",
@@ -83,6 +84,28 @@ func TestOneCommandChangesTheRightsOfAGroup(t *testing.T) {
 	} {
 		c.refuses(t, command, want)
 	}
+}
+
+func TestJoiningAGroupNeedsForceToWithdrawARunningService(t *testing.T) {
+	t.Parallel()
+	c := startManaged(t, 1)
+	token := c.TokenFile(t, "--for=agent", "--services=*")
+	h := newEnrolledHost(t, "node-addr: 10.0.0.7\nservices: [{name: web, ports: {http: 80}}]\n")
+	h.run(t, nil, "--enroll-file", token, "--node-name", "h1")
+	const name = "web.svc.muster.internal"
+	awaitAddresses(t, h.dns, name, "10.0.0.7")
+	c.run(t, "host-group add shop --services db", "host-group add idle")
+
+	c.refuses(t, "host-group join shop --token "+string(read(t, token)), "services that have instances: web")
+	refusal := c.TryCtl(t, "host-group", "join", "shop", "h1").stderr
+	wantText(t, c.Ctl(t, "host-group", "list"), "shop, hosts=0")
+	_, remedy, _ := strings.Cut(refusal, "keep them with: muster ctl ")
+	c.run(t, remedy, "host-group join shop h1")
+	awaitAddresses(t, h.dns, name, "10.0.0.7")
+
+	c.refuses(t, "host-group join idle h1", "add --force")
+	c.run(t, "host-group join idle h1 --force")
+	awaitAddresses(t, h.dns, name)
 }
 
 func TestASecondTokenForANameBuildsOnTheFirst(t *testing.T) {

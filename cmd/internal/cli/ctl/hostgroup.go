@@ -13,7 +13,6 @@ import (
 	"github.com/musterhq/muster/cmd/internal/settings"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
-	"github.com/musterhq/muster/internal/registry/consulnode"
 )
 
 func hostGroupCommand(g *globals) *cobra.Command {
@@ -133,59 +132,6 @@ func lostRights(old, next enroll.Rights) string {
 	isKept := func(s string) bool { return enroll.AllowsService(next.Services, s) }
 	lost.Services = slices.DeleteFunc(slices.Clone(old.Services), isKept)
 	return strings.TrimPrefix(newRightsRow(lost).summary(), "-")
-}
-
-func hostGroupJoinCommand(g *globals) *cobra.Command {
-	var token string
-	cmd := &cobra.Command{
-		Use:   "join GROUP [NODE...]",
-		Short: "Move enrolled hosts or a token into a group",
-		Long: `Move enrolled hosts into a group, whose rights replace theirs. They need not enroll again. With
---token, the token moves with its future hosts, and the present ones that are in no other group.`,
-		Example: `  muster ctl host-group join shop h1 h2
-  muster ctl host-group join shop --token 3f9a1c07be52`,
-		RunE: g.runForResult(hostGroupsResult{}, func(ctx context.Context, v *invocation, args []string) (_ result, err error) {
-			if len(args) == 0 || len(args) == 1 && !v.cmd.Flags().Changed("token") {
-				return nil, badArgs("host-group join needs the group's name, and hosts or --token")
-			}
-			c := enroll.GroupChange{Name: args[0]}
-			for _, node := range args[1:] {
-				c.Hosts = append(c.Hosts, consulnode.StoredName(node))
-			}
-			if v.cmd.Flags().Changed("token") {
-				if c.Token, err = tokenID(token); err != nil {
-					return nil, err
-				}
-			}
-			before, err := v.identities(ctx, enroll.User(enroll.Agent, ""))
-			if err != nil {
-				return nil, err
-			}
-			group, err := callEnrollment(ctx, v, enrolladmin.GroupChange, c)
-			if err != nil {
-				return nil, err
-			}
-			after, _ := v.identities(ctx, enroll.User(enroll.Agent, "")) // only for the warning
-			inGroup := map[string]bool{}
-			for _, id := range after {
-				inGroup[id.Name] = id.IsActive() && id.Group == c.Name
-			}
-			var losses []string
-			for _, id := range before {
-				if inGroup[id.Name] {
-					losses = append(losses, lostRights(id.Rights, group.Rights))
-				}
-			}
-			for _, lost := range slices.Compact(slices.Sorted(slices.Values(losses))) {
-				if lost != "" {
-					v.notef("Warning: hosts have lost %s. If they need that, add it to the group with 'muster ctl host-group grant'.\n", lost)
-				}
-			}
-			return v.listed(newHostGroupsResult(group), ""), nil
-		}),
-	}
-	cmd.Flags().StringVar(&token, "token", "", "ID of a token that joins, together with its hosts")
-	return cmd
 }
 
 func hostGroupListCommand(g *globals) *cobra.Command {

@@ -10,7 +10,8 @@
 //
 // Each state is read at one revision. Each write is conditional on the key's modification revision,
 // so Apply stops at the first key that changed after it was read. A plan that needs several
-// transactions is not atomic, but planning and applying again is always safe.
+// transactions is not atomic, but planning and applying again is always safe. A plan that
+// confirms an earlier one leaves alone the keys that have changed since; see [Options].
 //
 // A key that a Consul session holds now is left alone, and so is one that would come back without
 // the session that should delete it.

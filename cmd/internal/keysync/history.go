@@ -17,39 +17,73 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
+// ErrStalePreview reports that the cluster cannot tell what has changed since Options.Previewed.
+var ErrStalePreview = errors.New("the preview is out of date")
+
+// skipDeletedAfterPreview drops the creation of each key that was deleted after the revision
+// previewed, unless that is 0.
+func (p *Plan) skipDeletedAfterPreview(ctx context.Context, c Cluster, previewed int64) error {
+	if previewed == 0 {
+		return nil
+	}
+	if previewed > p.Revision {
+		return fmt.Errorf("%w: it is of revision %d, but the cluster is at %d", ErrStalePreview, previewed, p.Revision)
+	}
+
+	known, err := p.skipDeletedSince(ctx, c, previewed, AfterPreview)
+	if err == nil && !known && slices.ContainsFunc(p.Changes, isCreation) {
+		return fmt.Errorf("%w: the history since its revision %d has been compacted", ErrStalePreview, previewed)
+	}
+	return err
+}
+
 // skipDeletedAgain drops the creation of each key that was created and deleted again after until.
 // Such a key is absent from both states, so only the history shows it.
 func (p *Plan) skipDeletedAgain(ctx context.Context, c Cluster, until State) error {
-	creates := func(c Change) bool { return c.Action == Create }
-	if !slices.ContainsFunc(p.Changes, creates) || !until.unrelated && until.revision >= p.Revision {
-		return nil
-	}
-	deleted, known := map[string]bool{}, false
 	if !until.unrelated {
-		var err error
-		known, err = c.eachDeletion(ctx, p.Prefix, until.revision, p.Revision, func(key string, _ int64) {
-			i, found := slices.BinarySearchFunc(p.Changes, key, func(c Change, key string) int { return strings.Compare(c.Key, key) })
-			if found && creates(p.Changes[i]) {
-				deleted[key] = true
-			}
-		})
-		if err != nil {
+		if known, err := p.skipDeletedSince(ctx, c, until.revision, ChangedLater); known || err != nil {
 			return err
 		}
 	}
+
 	unknown := Warning{Kind: HistoryUnknown}
 	for _, change := range p.Changes {
-		if deleted[change.Key] {
-			p.Skipped = skip(p.Skipped, ChangedLater, change.Key)
-		} else if !known && creates(change) {
+		if isCreation(change) {
 			unknown.add(change.Key)
 		}
 	}
-	p.Changes = slices.DeleteFunc(p.Changes, func(c Change) bool { return deleted[c.Key] })
 	if unknown.Count > 0 {
 		p.Warnings = append(p.Warnings, unknown)
 	}
 	return nil
+}
+
+func isCreation(c Change) bool { return c.Action == Create }
+
+// skipDeletedSince drops the creation of each key that was deleted after a revision. It reports
+// whether the history that it needed is still kept.
+func (p *Plan) skipDeletedSince(ctx context.Context, c Cluster, after int64, reason Reason) (known bool, _ error) {
+	if !slices.ContainsFunc(p.Changes, isCreation) {
+		return true, nil
+	}
+	deleted := map[string]bool{}
+	byKey := func(c Change, key string) int { return strings.Compare(c.Key, key) }
+	known, err := c.eachDeletion(ctx, p.Prefix, after, p.Revision, func(key string, _ int64) {
+		if i, found := slices.BinarySearchFunc(p.Changes, key, byKey); found && isCreation(p.Changes[i]) {
+			deleted[key] = true
+		}
+	})
+	if err != nil {
+		return false, err
+	}
+
+	for _, change := range p.Changes {
+		if deleted[change.Key] {
+			p.leaveOut(change.Key, reason)
+		}
+	}
+	p.Changes = slices.DeleteFunc(p.Changes, func(c Change) bool { return deleted[c.Key] })
+	return known, nil
 }
 
 // eachDeletion calls yield for each deletion under prefix after the revision after, up to and

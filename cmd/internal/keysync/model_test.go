@@ -141,7 +141,7 @@ func (m *modelRun) step(s modeltest.Step) error {
 // sync runs an undo or an import. The byte fault selects what happens to one of its transactions.
 func (m *modelRun) sync(prefix string, rev int64, viaFile, prune, system bool, fault byte) error {
 	m.h.Logf("sync %q to revision %d: file=%t prune=%t system=%t fault=%d", prefix, rev, viaFile, prune, system, fault)
-	ctx, o, want := m.t.Context(), Options{System: system}, maps.Clone(m.past[rev])
+	ctx, o, want := m.t.Context(), Options{System: system, Force: true}, maps.Clone(m.past[rev])
 	plan := func() (*Plan, error) { return m.PlanUndo(ctx, prefix, m.At(rev), o) }
 	prune = prune || !viaFile
 	if viaFile {

@@ -55,6 +55,7 @@ const (
 	FlagsKey     Reason = "consul-flags"  // it stores another key's flags, which belong to that key
 	ConsulLock   Reason = "consul-lock"   // it is a Consul session or lock record, or a session holds it
 	ChangedLater Reason = "changed-later" // it changed after the span of revisions that is undone
+	AfterPreview Reason = "after-preview" // it was written or deleted after Options.Previewed
 	InUse        Reason = "in-use"        // it is a live record that is not missing, or must stay so
 	Expired      Reason = "expired"       // its deadline has passed, or its topic has trimmed it
 	NumberTaken  Reason = "number-taken"  // it is a message whose sequence number a newer one has
@@ -76,6 +77,11 @@ type Options struct {
 	// Revision is the revision of the cluster to compare with. The default is the newest. With the
 	// revision of an earlier plan, the same plan is made again.
 	Revision int64
+	// Previewed, if positive, is the revision of an earlier plan that the user has confirmed. The
+	// keys that were written or deleted since are left alone; see [ErrStalePreview].
+	Previewed int64
+	// Force allows an import to prune despite [ErrPruneEmpty] or [ErrPruneSiblings].
+	Force bool
 	// System includes the keys under [SystemPrefix] even if the prefix is not inside it.
 	System bool
 	// MaxBytes, if positive, limits the memory that the plan's changes take; see [ErrPlanTooLarge].
@@ -98,7 +104,7 @@ type Plan struct {
 	Skipped  []Skipped
 	Warnings []Warning
 	// Refusal, if not nil, is why the cluster would refuse the plan: a missing permission, a quota
-	// or a value that is too large. Apply then writes nothing.
+	// or a value that is too large. It may also be a refusal to prune. Apply then writes nothing.
 	Refusal error
 	// Overtaken counts the changes that Apply dropped, because a program wrote their live records
 	// first or their deadlines passed.
@@ -150,11 +156,11 @@ func (c Cluster) PlanImport(ctx context.Context, f *File, prune bool, o Options)
 	if err == nil {
 		p.Refusal = cmp.Or(p.checkRecords(), p.Refusal)
 	}
+	if err == nil && !o.Force {
+		p.Refusal = cmp.Or(p.checkPruning(f), p.Refusal)
+	}
 	if err == nil && f.droppedFlags > 0 {
 		p.Warnings = append(p.Warnings, Warning{Kind: FlagsDropped, Count: f.droppedFlags})
-	}
-	if err == nil && f.Len() == 0 && len(p.Changes) > 0 {
-		p.Warnings = append(p.Warnings, Warning{Kind: EmptyFile, Count: len(p.Changes)})
 	}
 	if err == nil && f.doubled.Count > 0 {
 		p.Warnings = append(p.Warnings, f.doubled)
@@ -201,7 +207,7 @@ func (p *Plan) compare(ctx context.Context, c Cluster, g goal, o Options) error 
 		}
 		listings = append(listings, until)
 	}
-	d := differ{plan: p, goal: g, system: o.System, wanted: wanted, now: now}
+	d := differ{plan: p, goal: g, system: o.System, previewed: o.Previewed, wanted: wanted, now: now}
 	var paths v2Paths
 	used := usages{}
 	fits := func() bool { return o.MaxBytes <= 0 || d.size <= o.MaxBytes }
@@ -231,6 +237,9 @@ func (p *Plan) compare(ctx context.Context, c Cluster, g goal, o Options) error 
 	if !fits() {
 		return fmt.Errorf("%w: they exceed %d bytes; choose a longer prefix", ErrPlanTooLarge, o.MaxBytes)
 	}
+	if err := p.skipDeletedAfterPreview(ctx, c, o.Previewed); err != nil {
+		return err
+	}
 	if g.until != nil {
 		if err := p.skipDeletedAgain(ctx, c, *g.until); err != nil {
 			return err
@@ -248,6 +257,7 @@ type differ struct {
 	plan        *Plan
 	goal        goal
 	system      bool
+	previewed   int64
 	wanted, now *listing
 	size        int64 // memory held by the changes
 }
@@ -269,6 +279,8 @@ func (d *differ) add(key string, wanted, now *entry, changedLater bool) {
 		reason = unchanged
 	} else if reason == "" && changedLater {
 		reason = ChangedLater
+	} else if reason == "" && d.previewed > 0 && now != nil && now.revision > d.previewed {
+		reason = AfterPreview
 	}
 	if reason != "" && !deferred {
 		d.plan.leaveOut(key, reason)

@@ -24,8 +24,6 @@ const (
 	// NumbersUnknown means that Count topics or counters may have handed out higher numbers than the
 	// remaining history shows.
 	NumbersUnknown WarningKind = "numbers-unknown"
-	// EmptyFile means that a file has no keys, so that pruning deletes all Count keys.
-	EmptyFile WarningKind = "empty-file"
 	// FlagsHidden means that the caller may not read Consul's flags, so changed keys lose them.
 	FlagsHidden WarningKind = "flags-hidden"
 	// FlagsDropped means that Count keys lose their flags, because they move out of Consul's view.
@@ -68,8 +66,6 @@ func (w Warning) String() string {
 	case NumbersUnknown:
 		return fmt.Sprintf("the history is compacted, so if %s reached a higher number before a deletion, numbers will repeat (%s)",
 			Keys(w.Count), examples)
-	case EmptyFile:
-		return fmt.Sprintf("the file has no keys, so this only deletes (%s); check that the export named the right prefix", Keys(w.Count))
 	case FlagsHidden:
 		return "this user may not read " + flagsPrefix + ", so any Consul flags of these keys are not preserved"
 	case FlagsDropped:
@@ -104,6 +100,8 @@ func (r Reason) Explain() string {
 		return "leased now"
 	case ChangedLater:
 		return "changed again later"
+	case AfterPreview:
+		return "changed after the preview"
 	case System:
 		return "Muster's own, under " + SystemPrefix
 	case ConsulLock:
@@ -151,11 +149,7 @@ func (p *Plan) warn(flagsHidden bool) {
 			seen[c.hides] = true
 			files.add(c.hides)
 		}
-		if rest := c.Key[len(p.Prefix):]; p.Prefix != "" && !strings.HasSuffix(p.Prefix, "/") && rest != "" && rest[0] != '/' {
-			name := c.Key
-			if i := strings.IndexByte(rest, '/'); i >= 0 {
-				name = c.Key[:len(p.Prefix)+i+1]
-			}
+		if name, ok := siblingOf(p.Prefix, c.Key); ok {
 			siblings.add(name)
 		}
 		if it, ok := parseItemKey(c.Key); ok && it.isState {

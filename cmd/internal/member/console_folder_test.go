@@ -192,6 +192,24 @@ func TestFolderImportStaysInsideItsFolder(t *testing.T) {
 	}
 }
 
+func TestFolderImportRefusesToPruneWhatTheFileNeverCovered(t *testing.T) {
+	t.Parallel()
+	w, _ := startTestMember(t)
+	w.putKey("/app/shop/limit", "1")
+	w.putKey("/app/shopping/cart", "full")
+	for kind, file := range map[string]string{
+		"folder.prune_empty":    "muster-export 1\nprefix \"/app/\"\nend\n",
+		"folder.prune_siblings": "muster-export 1\nprefix \"/app/shop\"\n\"/app/shop/limit\" = \"2\"\nend\n",
+	} {
+		p := w.folder(200, "", "import/preview?prefix=/app/&prune=true", file)
+		a := w.folder(409, "", fmt.Sprint("import?prefix=/app/&prune=true&rev=", p.Revision), file)
+		if p.Refusal.Kind != kind || a.Kind != kind {
+			t.Errorf("got %s and %s, want %s", p.body, a.body, kind)
+		}
+	}
+	w.expectKeys("/app/", "shop/limit=1 shopping/cart=full")
+}
+
 func TestFolderRoutesRunAsTheCaller(t *testing.T) {
 	t.Parallel()
 	w, _ := startTestMember(t)

@@ -29,7 +29,7 @@ if $secure; then
   expect '^50' 'muster ctl --endpoints other:2379 get /shop/limits/cart --print-value-only'
 
   muster ctl service set web --max-addresses 1
-  eval "$(muster ctl del / --prefix 2>&1 | grep -o 'muster ctl undo / .* --include-system --yes')"
+  eval "$(muster ctl del / --prefix --include-system 2>&1 | grep -o 'muster ctl undo / .* --include-system --yes')"
   expect '^50' 'muster ctl get /shop/limits/cart --print-value-only'
   expect web 'muster ctl get /muster/v1/svc/ --prefix --keys-only'
 fi

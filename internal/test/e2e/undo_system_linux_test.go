@@ -22,7 +22,7 @@ func TestUndoFromTheArchiveRestoresMaintenanceAfterAllKeysAreDeleted(t *testing.
 		before := laptop.Run(records)
 		p.AwaitBackup()
 
-		warning := laptop.Run("muster ctl del '' --prefix 2>&1 >/dev/null")
+		warning := laptop.Run("muster ctl del '' --prefix --include-system 2>&1 >/dev/null")
 		undo := regexp.MustCompile(`muster ctl undo '' --to \d+`).FindString(warning)
 		if undo == "" {
 			t.Fatalf("the warning names no undo:\n%s", warning)

@@ -90,7 +90,7 @@ func testEmptyExport(r *syncRig) {
 	}
 	r.run(r.Context(), "import --prune --yes "+full, exitInput, "it is empty")
 	r.ok("export /typo/ -o " + full)
-	r.ok("import --prune --prefix /x/ "+empty, "Warning: the file has no keys")
+	r.run(r.Context(), "import --prune --prefix /x/ "+empty, exitError, "the file has no keys")
 }
 
 func testMirrorOfLiveRecords(r *syncRig) {

@@ -6,6 +6,8 @@ import (
 	"io"
 	"testing"
 
+	"github.com/spf13/cobra"
+
 	"go.uber.org/goleak"
 
 	"github.com/musterhq/muster/internal/process/config"
@@ -19,7 +21,10 @@ func TestMain(m *testing.M) {
 
 // execute runs the command as main does and returns its exit code.
 func execute(ctx context.Context, args []string, in io.Reader, out, errOut io.Writer) int {
-	cmd := Etcdctl()
+	return executeCommand(ctx, Etcdctl(), args, in, out, errOut)
+}
+
+func executeCommand(ctx context.Context, cmd *cobra.Command, args []string, in io.Reader, out, errOut io.Writer) int {
 	config.Flags(cmd)
 	cmd.SetArgs(args)
 	cmd.SetIn(in)

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // rangeDeleteDelay is how long del waits before it deletes a range of keys, so that the user can
@@ -18,7 +19,7 @@ const rangeDeleteDelay = 2 * time.Second
 
 // delFlags holds the flags of del, which is both a command and an operation in the input of txn.
 type delFlags struct {
-	prefix, fromKey, ranged, prevKV bool
+	prefix, fromKey, ranged, prevKV, system bool
 }
 
 func (o *delFlags) register(f *pflag.FlagSet) {
@@ -26,6 +27,7 @@ func (o *delFlags) register(f *pflag.FlagSet) {
 	f.BoolVar(&o.fromKey, "from-key", false, "select all keys greater than or equal to KEY, in byte order")
 	f.BoolVar(&o.ranged, "range", false, "delete a range immediately, without the two-second delay that allows cancelling")
 	f.BoolVar(&o.prevKV, "prev-kv", false, "also print the deleted keys and values")
+	f.BoolVar(&o.system, systemFlag, false, "also delete Muster's own keys under "+keyspace.Root)
 }
 
 func delCommand(g *globals) *cobra.Command {
@@ -40,8 +42,9 @@ deleted keys.
 Two arguments mean a range, not two keys. To guard against that mistake, the command waits two
 seconds before it deletes a range, so that you can cancel with Ctrl-C. --range skips the delay.
 
-If the range covers any of Muster's own keys under /muster/, the command deletes them too. It then
-warns on standard error, and names the 'undo' command that brings them back.`,
+Muster's own keys under /muster/ are kept, unless the range lies inside /muster/ or --include-system
+is given. Under the name etcdctl, the command deletes the whole range, as etcd's does. After deleting
+such keys, it prints the 'undo' command that brings them back.`,
 		Example: `  muster ctl del greeting
   muster ctl del worker/ --prefix --prev-kv
   muster ctl del --range a c                        # a, ab, b, ..., not c`,
@@ -57,6 +60,14 @@ warns on standard error, and names the 'undo' command that brings them back.`,
 				if err := v.waitBeforeDelete(ctx); err != nil {
 					return nil, err
 				}
+			}
+			if parts := o.aroundSystem(req, v.isEtcdctl()); parts != nil {
+				resp, err := invoke(ctx, v, pb.NewKVClient, pb.KVClient.Txn, parts)
+				if err != nil {
+					return nil, err
+				}
+				v.noteSystemKept()
+				return delResult{joinDeletes(resp)}, nil
 			}
 			resp, err := invoke(ctx, v, pb.NewKVClient, pb.KVClient.DeleteRange, req)
 			if err != nil {

@@ -13,7 +13,7 @@ import (
 type importFlags struct {
 	syncFlags
 	prefix, sourcePrefix string
-	prune                bool
+	prune, force         bool
 }
 
 func importCommand(g *globals) *cobra.Command {
@@ -23,10 +23,15 @@ func importCommand(g *globals) *cobra.Command {
 		Short: "Write the keys of an export, or of 'consul kv export'",
 		Long: `Write the keys of a file from 'export' or 'consul kv export'. If FILE is -, read standard input.
 
-The command shows what would change; --yes applies it. The whole file is checked before anything is
-written. Other keys are kept unless --prune is given, and leased keys are never touched. As with
+The command shows what would change; --yes applies it. The command that the preview prints leaves
+alone the keys that changed since. The whole file is checked before anything is written.
+
+Other keys are kept unless --prune is given, and leased keys are never touched. As with
 'undo', a large import is not atomic, stops at a concurrent change, and is safe to repeat. Queues,
-topics and the other records of running programs only get what they lack, even with --prune.`,
+topics and the other records of running programs only get what they lack, even with --prune.
+
+Without --force, --prune is refused if an empty file would delete keys, or if the file has keys under
+PREFIX/ and keys beside that folder would be deleted, as /shop would delete /shopping/.`,
 		Example: `  muster ctl import shop.keys
   muster ctl import shop.keys --prefix /staging/shop/ --prune --yes
   consul kv export | muster ctl import - --yes`,
@@ -36,6 +41,7 @@ topics and the other records of running programs only get what they lack, even w
 	cmd.Flags().StringVar(&o.prefix, "prefix", "", "write the keys under this prefix instead of the file's own")
 	cmd.Flags().StringVar(&o.sourcePrefix, "source-prefix", "", "the `prefix` that was exported, which Consul's files do not record")
 	cmd.Flags().BoolVar(&o.prune, "prune", false, "also delete the keys under the prefix that the file lacks")
+	cmd.Flags().BoolVar(&o.force, "force", false, "prune even with an empty file, or beside the file's folder")
 	cmd.RunE = g.runSync(func(ctx context.Context, v *invocation, args []string) error {
 		if len(args) != 1 || args[0] == "" {
 			return badArgs("import needs one argument: the file, or - for standard input")
@@ -43,7 +49,7 @@ topics and the other records of running programs only get what they lack, even w
 		if err := o.check(); err != nil {
 			return err
 		}
-		r := syncResult{Source: args[0], Command: o.commandLine(v, "import", args[0], o.local, true)}
+		r := syncResult{Source: args[0]}
 		if args[0] == "-" {
 			r.Source = "standard input"
 		}
@@ -58,9 +64,10 @@ topics and the other records of running programs only get what they lack, even w
 		if err != nil {
 			return err
 		}
-		return o.sync(ctx, v, c, r, func(options keysync.Options) (*keysync.Plan, error) {
+		return o.sync(ctx, v, c, r, syncJob{args[0], o.local, func(options keysync.Options) (*keysync.Plan, error) {
+			options.Force = o.force
 			return c.PlanImport(ctx, file, o.prune, options)
-		})
+		}})
 	})
 	return cmd
 }

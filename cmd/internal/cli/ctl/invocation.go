@@ -54,7 +54,7 @@ func (g *globals) run(fn func(context.Context, *invocation, []string) error) fun
 			v.results = newText(v.out, g.hex)
 			if v.results.terminal && !g.flags.Changed("write-out") {
 				v.results.headings = v.err // scripts under ssh -t read the rows
-				v.results.interactive = cmd.Root().Name() != "etcdctl" && terminal.Interactive(v.out)
+				v.results.interactive = !v.isEtcdctl() && terminal.Interactive(v.out)
 			}
 			v.warnOfServiceNames()
 			ctx := cmd.Context()

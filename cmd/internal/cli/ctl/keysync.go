@@ -28,18 +28,23 @@ type syncFlags struct {
 	yes, system bool
 	checkOnly   bool
 	limit       int
+	previewed   int64
 	// local and global hold the flags on the command line, for the commands that are suggested.
 	local, global []typedFlag
 }
 
 type typedFlag struct{ name, words string }
 
-const systemFlag = "include-system"
+const (
+	systemFlag    = "include-system"
+	previewedFlag = "previewed"
+)
 
 func (o *syncFlags) register(cmd *cobra.Command) {
 	o.registerYes(cmd)
 	f := cmd.Flags()
 	f.BoolVar(&o.system, systemFlag, false, "include Muster's own keys under "+keysync.SystemPrefix)
+	f.Int64Var(&o.previewed, previewedFlag, 0, "leave alone the keys that changed after this `revision` of a preview")
 	f.IntVar(&o.limit, "limit", 20, "list at most this many changes, or all if it is 0; -w json lists all unless this flag is given")
 }
 
@@ -64,7 +69,7 @@ func (o *syncFlags) record(cmd *cobra.Command, _ []string) {
 // typedFlags returns the flags that are set, as shell words. It leaves out secrets and the flags
 // that only affect the output.
 func typedFlags(flags *pflag.FlagSet) (typed []typedFlag) {
-	omitted := []string{"password", "auth-jwt-token", "write-out", "limit", "yes", "check"}
+	omitted := []string{"password", "auth-jwt-token", "write-out", "limit", "yes", "check", previewedFlag}
 	flags.VisitAll(func(f *pflag.Flag) {
 		if !f.Changed || slices.Contains(omitted, f.Name) {
 			return
@@ -148,17 +153,32 @@ func (v *invocation) keyProgress(format string) (report func(keys int), done fun
 	}, p.Clear
 }
 
-// sync makes a plan and prints it, and applies it if --yes is given. The caller sets r.Source and
-// r.Command.
-func (o *syncFlags) sync(
-	ctx context.Context, v *invocation, c keysync.Cluster, r syncResult, makePlan func(keysync.Options) (*keysync.Plan, error),
-) error {
+// A syncJob is an undo or an import.
+type syncJob struct {
+	// argument and flags select the same wanted state when the command is repeated.
+	argument string
+	flags    []typedFlag
+	plan     func(keysync.Options) (*keysync.Plan, error)
+}
+
+// sync makes a plan and prints it, and applies it if --yes is given. The caller sets r.Source.
+func (o *syncFlags) sync(ctx context.Context, v *invocation, c keysync.Cluster, r syncResult, job syncJob) error {
+	if v.cmd.Flags().Changed(previewedFlag) && o.previewed < 1 {
+		return badArgs("--previewed needs the revision that the preview printed")
+	}
 	report, done := v.keyProgress("Compared %d keys")
-	plan, err := makePlan(keysync.Options{System: o.system, Progress: report})
+	plan, err := job.plan(keysync.Options{System: o.system, Previewed: o.previewed, Progress: report})
 	done()
-	if err != nil {
+	if errors.Is(err, keysync.ErrStalePreview) {
+		hint := "nothing was changed; for a new preview, run: " +
+			o.commandLine(v, v.cmd.Name(), job.argument, job.flags, false)
+		return &failure{code: exitError, text: err.Error(), hint: hint, cause: err}
+	} else if err != nil {
 		return err
 	}
+
+	previewed := revisionFlag(previewedFlag, cmp.Or(o.previewed, plan.Revision))
+	r.Command = o.commandLine(v, v.cmd.Name(), job.argument, append(slices.Clip(job.flags), previewed), true)
 	limit := o.limit
 	if v.g.format == "json" && !v.cmd.Flags().Changed("limit") {
 		limit = 0
@@ -208,8 +228,7 @@ func (o *syncFlags) sync(
 		r.Conflict = keysync.Display(conflict.Key)
 		err = &failure{
 			code: exitError, text: err.Error(), cause: err,
-			hint: "that change was kept, but repeating the command, or importing what remains, would overwrite it; " +
-				"repeat it without --yes to see what remains",
+			hint: "that change was kept, and the command that applies the rest keeps it too",
 		}
 	}
 	return errors.Join(v.print(r), interruption(ctx, err), saveErr)
@@ -270,6 +289,10 @@ func refusalFailure(err error) error {
 	}
 	hint := "nothing was changed"
 	switch {
+	case errors.Is(err, keysync.ErrPruneEmpty):
+		hint += "; check that the export named the right prefix, or add --force to delete the keys"
+	case errors.Is(err, keysync.ErrPruneSiblings):
+		hint += "; end the prefix in a slash to prune only that folder, or add --force to delete those keys too"
 	case errors.Is(err, sdk.ErrPermissionDenied):
 		hint += "; grant the permission through a role, or use another --user"
 	case errors.Is(err, sdk.ErrNoSpace):

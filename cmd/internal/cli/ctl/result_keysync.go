@@ -114,9 +114,9 @@ func (r syncResult) printOutcome(t *text) {
 	}
 	if r.SavedFile != "" {
 		t.printf("The remaining keys are saved in a file. If revision %d is compacted, "+
-			"run this, and then add --yes:\n  %s\n", r.To, r.Import)
+			"preview their import with:\n  %s\n", r.To, r.Import)
 	}
-	if r.Command != "" && r.Conflict == "" {
+	if r.Command != "" {
 		t.printf("To apply the rest, run:\n  %s\n", r.Command)
 	}
 	if r.ReverseWarning != "" {

@@ -24,7 +24,8 @@ and the requests to run otherwise.
 
 A condition has the form TARGET("KEY") OP "OPERAND". TARGET is value, version, create, mod or lease
 (or val, ver, c, m), and OP is =, !=, < or >. Lease IDs are hexadecimal. A key that does not exist
-has version "0". A request is a get, put or del command with its flags.`,
+has version "0". A request is a get, put or del command with its flags. Like the command, a del
+keeps the keys under /muster/.`,
 		Example: `  # create the key unless it exists
   muster ctl txn <<'EOF'
   version("leader") = "0"
@@ -47,7 +48,7 @@ has version "0". A request is a get, put or del command with its flags.`,
 					fmt.Fprintln(v.out, text)
 				}
 			}
-			req, err := readTxn(v.in, prompt)
+			req, err := readTxn(v.in, prompt, v.isEtcdctl())
 			if err != nil {
 				return err
 			}
@@ -62,6 +63,11 @@ has version "0". A request is a get, put or del command with its flags.`,
 			for i, op := range executed[:min(len(executed), len(resp.Responses))] {
 				if del := op.GetRequestDeleteRange(); del != nil {
 					undo.warnIfSystem(v, del, resp.Responses[i].GetResponseDeleteRange().GetDeleted(), resp.Header.GetRevision())
+				}
+				if op.GetRequestTxn() != nil { // only a del that spares Muster's keys is nested
+					v.noteSystemKept()
+					joined := joinDeletes(resp.Responses[i].GetResponseTxn())
+					resp.Responses[i].Response = &pb.ResponseOp_ResponseDeleteRange{ResponseDeleteRange: joined}
 				}
 			}
 			return v.print(txnResult{resp})
@@ -78,7 +84,7 @@ func badInput(format string, args ...any) error {
 
 // readTxn reads a transaction's three sections: the conditions, the requests to run if they hold,
 // and the requests to run otherwise.
-func readTxn(in io.Reader, prompt func(string)) (*pb.TxnRequest, error) {
+func readTxn(in io.Reader, prompt func(string), asEtcdctl bool) (*pb.TxnRequest, error) {
 	lines := bufio.NewReader(in)
 	req := &pb.TxnRequest{}
 	prompt("compares:")
@@ -96,7 +102,7 @@ func readTxn(in io.Reader, prompt func(string)) (*pb.TxnRequest, error) {
 		}
 		prompt(part.name + " requests (get, put, del):")
 		err = readSection(lines, func(line string) error {
-			op, err := parseRequest(line)
+			op, err := parseRequest(line, asEtcdctl)
 			*part.ops = append(*part.ops, op)
 			return err
 		})

@@ -85,7 +85,7 @@ func cutQuoted(s string) (value, rest string, ok bool) {
 }
 
 // parseRequest parses a line that contains a "get", "put" or "del" command.
-func parseRequest(line string) (*pb.RequestOp, error) {
+func parseRequest(line string, asEtcdctl bool) (*pb.RequestOp, error) {
 	words, err := splitWords(line)
 	if err != nil {
 		return nil, err
@@ -117,7 +117,13 @@ func parseRequest(line string) (*pb.RequestOp, error) {
 		o.register(f)
 		request = func(args []string) (*pb.RequestOp, error) {
 			req, err := o.request(args)
-			return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: req}}, err
+			if err != nil {
+				return nil, err
+			}
+			if parts := o.aroundSystem(req, asEtcdctl); parts != nil {
+				return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: parts}}, nil
+			}
+			return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: req}}, nil
 		}
 	default:
 		return nil, badInput("invalid txn request: %s", line)

@@ -31,9 +31,10 @@ func undoCommand(g *globals) *cobra.Command {
 		Long: `Return the keys under a prefix to their state at an earlier time or revision. Deleted keys are created
 again, changed keys get their old values, and newer keys are deleted.
 
-The command shows what would change; --yes applies it and prints how to reverse it. It stops if
-another client changes one of the keys meanwhile. A large undo takes several transactions and is not
-atomic; repeat it to finish. Queue items that were completed in between then come back again.
+The command shows what would change, and prints a command that makes only those changes: with
+--previewed, it leaves alone the keys that changed after the preview. --yes applies the changes and
+prints how to reverse them. It stops if another client changes one of the keys meanwhile. A large
+undo takes several transactions and is not atomic; if it stops, it prints how to finish.
 
 With --until, only the changes between --to and --until are undone. A key that changed again after
 --until is listed and left alone.
@@ -121,8 +122,7 @@ func (o *undoFlags) run(ctx context.Context, v *invocation, args []string) error
 	if timeline != "" && o.archive.Timeline == "" {
 		flags = append(flags, typedFlag{"timeline", "--timeline " + timeline})
 	}
-	r.Command = o.commandLine(v, "undo", args[0], flags, true)
-	return o.sync(ctx, v, c, r, func(options keysync.Options) (plan *keysync.Plan, err error) {
+	makePlan := func(options keysync.Options) (plan *keysync.Plan, err error) {
 		if hasEnd {
 			plan, err = c.PlanUndoSpan(ctx, args[0], past, until, options)
 		} else {
@@ -135,7 +135,8 @@ func (o *undoFlags) run(ctx context.Context, v *invocation, args []string) error
 			err = v.explainRevision(ctx, err, r.To, r.Until)
 		}
 		return plan, err
-	})
+	}
+	return o.sync(ctx, v, c, r, syncJob{args[0], flags, makePlan})
 }
 
 // stateAt returns the state at m, from the archive if there is one. See readArchive for timeline.

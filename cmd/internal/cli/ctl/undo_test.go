@@ -30,6 +30,7 @@ type syncRig struct {
 	endpoint string
 	client   *sdk.Client
 	input    string
+	asMuster bool   // run "muster ctl" instead of etcdctl
 	onOutput func() // called before the next command's first output
 }
 
@@ -45,7 +46,11 @@ func (r *syncRig) Write(p []byte) (int, error) {
 func (r *syncRig) run(ctx context.Context, args string, wantCode int, want ...string) string {
 	r.Helper()
 	var out bytes.Buffer
-	code := execute(ctx, append([]string{"--endpoints", r.endpoint}, strings.Fields(args)...), strings.NewReader(r.input), io.MultiWriter(r, &out), &out)
+	cmd, words := Etcdctl(), append([]string{"--endpoints", r.endpoint}, strings.Fields(args)...)
+	if r.asMuster {
+		cmd = Command()
+	}
+	code := executeCommand(ctx, cmd, words, strings.NewReader(r.input), io.MultiWriter(r, &out), &out)
 	for _, text := range append(want, "") {
 		if code != wantCode || !strings.Contains(out.String(), text) {
 			r.Fatalf("%s: got exit code %d, want %d and %q in:\n%s", args, code, wantCode, text, &out)
@@ -104,12 +109,15 @@ func TestUndoExportAndImport(t *testing.T) {
 		test func(*syncRig)
 	}{
 		{"the printed commands apply and reverse an undo", testUndoCommands},
+		{"a confirmation keeps what changed after the preview", testConfirmation},
+		{"pruning spares what the file never covered", testPruneRefusals},
 		{"a partial undo says how to go on", testPartialUndo},
 		{"an export is private, and complete or absent", testExportFile},
 		{"an import checks everything first", testImport},
 		{"a wrong clock does not choose the timeline", testUndoFromMisdatedArchive},
 		{"an archive reaches past compaction", testUndoFromArchive},    // this one compacts
 		{"a stopped undo outlives its source", testStoppedUndoIsSaved}, // so does this one
+		{"a preview can be out of date", testStalePreview},             // and this one
 		{"a printed command has no password", testUndoAsUser},          // this one enables authentication
 	} {
 		t.Run(c.name, func(t *testing.T) { c.test(&syncRig{T: t, endpoint: cluster.Endpoints()[0], client: client}) })
@@ -143,6 +151,75 @@ func testUndoCommands(r *syncRig) {
 	r.run(r.Context(), "undo /u/ --to 1 --identity key", exitArgs, "set --from")
 }
 
+func testConfirmation(r *syncRig) {
+	for i, command := range []string{"undo %s --to %d", "import - --prune --prefix %s --limit %d"} {
+		p := fmt.Sprintf("/confirm%d/", i)
+		rev := r.put("old", p+"changed", p+"gone", p+"kept", p+"rewritten", p+"undone")
+		r.input = r.ok("export " + p)
+		r.put("bad", p+"rewritten", p+"undone", p+"extra", p+"adopted")
+		preview := r.ok(fmt.Sprintf(command, p, rev), "0 to create, 2 to change, 2 to delete")
+
+		r.put("theirs", p+"changed", p+"new", p+"adopted")
+		r.put("bad", p+"rewritten")
+		r.ok("del " + p + "gone")
+		r.ok(r.suggested(preview), "Skipped 5 keys (changed after the preview)", "0 created, 1 changed, 1 deleted")
+		want := "@adopted theirs @changed theirs @kept old @new theirs @rewritten bad @undone old"
+		r.expectKeys(p, strings.ReplaceAll(want, "@", p))
+
+		// A confirmation without --yes is no new preview of the later writes.
+		r.ok(strings.TrimSuffix(r.suggested(preview), " --yes"), "Nothing to do.")
+	}
+}
+
+func testStalePreview(r *syncRig) {
+	undo := fmt.Sprint("undo /stale/ --to ", r.put("old", "/stale/1", "/stale/2"))
+	r.input = r.ok("export /stale/")
+	r.ok("del /stale/1")
+	preview := r.ok("import -")
+	r.run(r.Context(), undo+" --yes --previewed 99999", exitError, "the preview is out of date")
+	r.run(r.Context(), undo+" --yes --previewed 0", exitArgs, "--previewed needs")
+
+	r.ok("del /stale/2")
+	r.ok(fmt.Sprint("compaction ", r.put("", "/elsewhere", "/elsewhere")))
+	refusal := r.run(r.Context(), r.suggested(preview), exitError, "the preview is out of date")
+	r.expectKeys("/stale/", "")
+	_, again, _ := strings.Cut(refusal, "run: etcdctl ")
+	r.ok(r.suggested(r.ok(again, "2 to create")))
+	r.expectKeys("/stale/", "/stale/1 old /stale/2 old")
+}
+
+func testPruneRefusals(r *syncRig) {
+	r.input = strings.TrimSuffix(r.ok("export /void/"), "Exported no keys.\n")
+	r.ok("import - --prune --yes", "Nothing to do.")
+	r.put("v", "/void/1")
+	r.run(r.Context(), "import - --prune --check", exitDrift)
+	r.run(r.Context(), "import - --prune --yes", exitError, "the file has no keys", "add --force")
+	r.expectKeys("/void/", "/void/1 v")
+	r.ok(r.suggested(r.ok("import - --prune --force")))
+	r.expectKeys("/void/", "")
+
+	r.put("v", "/shop/1")
+	withoutSlash, withSlash := r.ok("export /shop"), r.ok("export /shop/")
+	r.input = withoutSlash
+	r.put("v", "/shop/2")
+	r.ok("import - --prune --yes", "1 deleted")
+	r.put("v", "/shop/2", "/shopping/cart")
+	r.run(r.Context(), "import - --prune --yes", exitError, "1 key beside /shop/ (/shopping/)", "in a slash", "--force")
+	r.expectKeys("/shop", "/shop/1 v /shop/2 v /shopping/cart v")
+	r.input = withSlash
+	r.ok("import - --prune --yes")
+	r.expectKeys("/shop", "/shop/1 v /shopping/cart v")
+	r.input = withoutSlash
+	r.ok("import - --prune --yes --force")
+	r.expectKeys("/shop", "/shop/1 v")
+
+	r.put("v", "feature.a")
+	r.input = r.ok("export feature.")
+	r.put("v", "feature.b")
+	r.ok("import - --prune --yes")
+	r.expectKeys("feature.", "feature.a v")
+}
+
 func testPartialUndo(r *syncRig) {
 	undo := fmt.Sprint("undo /p/ --yes --to ", r.put("old", "/p/1", "/p/2", "/p/3", "/p/4"))
 	r.ok("del --prefix /p/")
@@ -150,6 +227,8 @@ func testPartialUndo(r *syncRig) {
 	out := r.run(r.Context(), undo, exitError, "Stopped after 2 of 4 changes", "another client changed /p/4")
 	r.savedFile(out)
 	r.expectKeys("/p/", "/p/1 old /p/2 old /p/4 theirs")
+	rest, _, _ := strings.Cut(out, "To reverse this")
+	r.ok(strings.TrimSuffix(r.suggested(rest), " --yes"), "1 to create, 0 to change", "after the preview): /p/4")
 	r.ok(r.suggested(out))
 	r.expectKeys("/p/", "/p/4 theirs")
 
@@ -304,8 +383,10 @@ func testUndoFromArchive(r *syncRig) {
 		r.Errorf("a failed export prints:\n%s", out)
 	}
 	r.run(r.Context(), undo+" --yes --from "+other, exitError, "backup of another cluster", "--allow-other-cluster")
-	r.ok(r.suggested(r.ok(undo+" --from "+own, "of the archive", "0 to create, 1 to change, 1 to delete")))
-	r.expectKeys("/f/", "/f/1 old")
+	preview := r.ok(undo+" --from "+own, "of the archive", "0 to create, 1 to change, 1 to delete")
+	r.put("theirs", "/f/later")
+	r.ok(r.suggested(preview))
+	r.expectKeys("/f/", "/f/1 old /f/later theirs")
 	late := r.put("new", "/f/1")
 	r.run(r.Context(), fmt.Sprintf("undo /f/ --to %d --from %s", late, own), exitError, "drop --from")
 	r.run(r.Context(), fmt.Sprintf("%s --until %d --from %s", undo, late, own), exitError, "use --until "+strings.Fields(undo)[3]+",")

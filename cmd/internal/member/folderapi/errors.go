@@ -41,10 +41,15 @@ func explain(err error) error {
 	return err
 }
 
-// refusalOf returns the error for a plan that the cluster would refuse, or nil.
+// refusalOf returns the error for a plan that is refused, or nil.
 func refusalOf(p *keysync.Plan) error {
-	if p.Refusal == nil {
+	switch {
+	case p.Refusal == nil:
 		return nil
+	case errors.Is(p.Refusal, keysync.ErrPruneEmpty):
+		return newError(http.StatusConflict, "folder.prune_empty")
+	case errors.Is(p.Refusal, keysync.ErrPruneSiblings):
+		return newError(http.StatusConflict, "folder.prune_siblings", "folder", keysync.Display(p.Prefix+"/"))
 	}
 	status := httpstatus.Of(p.Refusal,
 		httpstatus.Rule{Err: keysync.ErrValueTooLarge, Status: http.StatusRequestEntityTooLarge},

@@ -31,7 +31,6 @@ function describeWarning({ kind, count, examples = [] }: Warning) {
     'queue-items': t('Queue items that come back: {count} ({names}). Items that were already finished will be delivered again.', args),
     'topic-messages': t('Messages that come back: {count} ({names}). Subscribers will receive them again.', args),
     'numbers-unknown': t('Topics and counters whose numbers may repeat, because their history is no longer kept: {count} ({names})', args),
-    'empty-file': t('The file has no keys, so this only deletes.'),
     'flags-hidden': t('You may not read Consul flags, so any flags of these keys are not preserved.'),
     'unknown-fields': t('Fields of service policies that this release ignores, and that may be misspelt: {names}', args),
     'flags-dropped': t('Keys that lose their Consul flags, because Consul cannot see keys that begin with a slash: {count}', args),

@@ -1,0 +1,55 @@
+package keysync
+
+import (
+	"errors"
+	"slices"
+	"strings"
+)
+
+// The refusals of a plan that would probably prune keys by mistake. Options.Force overrides them.
+var (
+	// ErrPruneEmpty means that the file has no keys, as after an export of a mistyped prefix.
+	ErrPruneEmpty = errors.New("an empty file would prune keys")
+	// ErrPruneSiblings means that the prefix is the name of a folder without its slash, such as
+	// /shop, and that keys beside the folder would be deleted, such as /shopping/cart.
+	ErrPruneSiblings = errors.New("keys beside the file's folder would be pruned")
+)
+
+// checkPruning returns a refusal if the plan deletes keys that f was probably not meant to cover.
+func (p *Plan) checkPruning(f *File) error {
+	var deletions int
+	var siblings Warning
+	for _, c := range p.Changes {
+		if c.Action != Delete {
+			continue
+		}
+		deletions++
+		if name, ok := siblingOf(p.Prefix, c.Key); ok {
+			siblings.add(name)
+		}
+	}
+
+	folder := p.Prefix + "/"
+	inFolder := func(e entry) bool { return strings.HasPrefix(e.key, folder) }
+	switch {
+	case deletions > 0 && f.Len() == 0:
+		return refuse(ErrPruneEmpty, "the file has no keys, so pruning would delete %s", Keys(deletions))
+	case siblings.Count > 0 && slices.ContainsFunc(f.entries, inFolder):
+		return refuse(ErrPruneSiblings, "the prefix %s lacks a slash, so pruning would delete %s beside %s (%s)",
+			Display(p.Prefix), Keys(siblings.Count), Display(folder), strings.Join(siblings.Examples, ", "))
+	}
+	return nil
+}
+
+// siblingOf reports whether a key matches prefix only because that does not end in a slash. It
+// returns the key or folder beside the one that prefix names.
+func siblingOf(prefix, key string) (name string, ok bool) {
+	rest := key[len(prefix):]
+	if prefix == "" || strings.HasSuffix(prefix, "/") || rest == "" || rest[0] == '/' {
+		return "", false
+	}
+	if i := strings.IndexByte(rest, '/'); i >= 0 {
+		return key[:len(prefix)+i+1], true
+	}
+	return key, true
+}

@@ -25,7 +25,8 @@ func TestDelSparesMustersOwnKeys(t *testing.T) {
 	} {
 		del := "del --prev-kv " + c.args
 		r.input = "\n" + del + "\nget /muster/x\n\n\n"
-		for command, want := range map[string]string{del: c.deleted, "txn": "SUCCESS\n\n" + c.deleted + "\n/muster/x\nv\n"} {
+		outputs := map[string]string{del: c.deleted, "txn": "SUCCESS\n\n" + c.deleted + "\n/muster/x\nv\n"}
+		for command, want := range outputs {
 			fill()
 			if got := r.ok(command); got != kept+want {
 				t.Errorf("%s with %s prints %q, want %q", command, c.args, got, kept+want)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/process/config"
 )
 
 // linkWALDir implements --wal-dir with a symbolic link in the data directory. Later starts then
@@ -21,6 +22,7 @@ func (c *Config) linkWALDir() error {
 		return fmt.Errorf("--wal-dir: %w", err)
 	}
 	link := filepath.Join(c.DataDir, "log")
+	files, _ := vfs.OS().ReadDir(want) // it may not exist yet
 	has, err := os.Readlink(link)
 	switch {
 	case err == nil && has == want:
@@ -28,15 +30,19 @@ func (c *Config) linkWALDir() error {
 	case err == nil:
 		c.Logger.Warn(fmt.Sprintf("--wal-dir %s: no effect, because the data directory %s already keeps its log in %s: remove the flag, or stop the member, move the log and update the symbolic link %s", want, c.DataDir, has, link))
 		return nil
+	case !errors.Is(err, os.ErrNotExist) && len(files) > 0: // do not advise overwriting another log
+		c.Logger.Warn(fmt.Sprintf("--wal-dir %s: no effect, because %s already holds a log: remove the flag",
+			want, link))
+		return nil
 	case !errors.Is(err, os.ErrNotExist):
 		c.Logger.Warn(fmt.Sprintf("--wal-dir %s: no effect, because %s already holds a log: remove the flag, or stop the member and run `mkdir -p %s && mv %s/* %s && rmdir %s && ln -s %s %s`",
 			want, link, want, link, want, link, want, link))
 		return nil
 	}
-	if files, err := vfs.OS().ReadDir(want); err == nil && len(files) > 0 {
-		return fmt.Errorf("--wal-dir %s: the directory is not empty "+
+	if len(files) > 0 {
+		return config.Invalid(fmt.Errorf("--wal-dir %s: the directory is not empty "+
 			"and does not belong to the data directory %s: "+
-			"choose another directory, or, if the data directory was lost, see %s", want, c.DataDir, node.Runbook)
+			"choose another directory, or, if the data directory was lost, see %s", want, c.DataDir, node.Runbook))
 	}
 	for _, dir := range []string{want, c.DataDir} {
 		if err := vfs.EnsureDir(vfs.OS(), dir); err != nil {

@@ -17,8 +17,9 @@
 // A segment is a 512-byte header followed by batches, each aligned to 8 bytes. The file is
 // preallocated with zeros, to its full size or, on a nearly full disk, a smaller one (preallocate
 // in segment.go). The header holds the format version, salt, node, cluster and sequence number, the
-// position and hard state at which the segment starts, and the end offset of its predecessor. In
-// every format version, the last 4 bytes of the header are its checksum. A batch is
+// position and hard state at which the segment starts, the end offset of its predecessor, and the
+// preallocated size. Release 0.9.0 and earlier ignore that size, and write 0 in its place. In every
+// format version, the last 4 bytes of the header are its checksum. A batch is
 //
 //	length u32 | payload CRC u32 | watermark u64 | kind u32 | header CRC u32 | payload
 //
@@ -35,8 +36,11 @@
 // batch has a watermark above X, the batch at X was durable, and Open returns ErrCorrupt with the
 // file, offset and remedy (checkTail in open.go). Otherwise nothing from X on was acknowledged, and
 // Open discards it as a torn tail. This includes valid batches after X, because unsynced pages may
-// reach the disk in any order. If the file itself ends at X or within that batch, it was cut short
-// by something other than a crash: Open continues, and sets Recovered.Truncated.
+// reach the disk in any order.
+//
+// A batch of records never extends its file, so no crash leaves a file that is smaller than its
+// header says and ends at X or within that batch. Such a file was cut short, and yields ErrCorrupt.
+// For a header without a size, see wasCut in open.go.
 //
 // Data above the newest watermark may exist only in the page cache, because a failed fdatasync
 // marks pages clean. Open therefore never appends to an old file. It copies that data into a new

@@ -22,3 +22,13 @@ func Frame(segment []byte, off int64, payload []byte) []byte {
 	b := append(append([]byte(nil), zeroBatchHeader[:]...), payload...)
 	return frameBatch(b, crcSeed(h.salt, h.seq), off, headerSize, kindData)
 }
+
+// WithoutSize returns a copy of a segment as release 0.9.0 would have written it.
+func WithoutSize(segment []byte) []byte {
+	h, err := decodeHeader(segment)
+	if err != nil {
+		panic(err)
+	}
+	h.allocated = 0
+	return append(h.encode(), segment[headerSize:]...)
+}

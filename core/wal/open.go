@@ -23,7 +23,6 @@ type Recovered struct {
 	Covered   int64             // size of the entries up to Config.Checkpoint in the files
 	Skipped   int64             // size of the entries from Config.Checkpoint to Start; see Config.MaxLoad
 	Repaired  string            // describes the incomplete end that was discarded, if any
-	Truncated bool              // the last segment was cut short, so synced entries may be lost
 }
 
 // Open reads the log in cfg.Dir, repairs the effects of a crash and prepares the log for appending.
@@ -115,7 +114,7 @@ func (r *recovery) contents() *Recovered {
 	return &Recovered{
 		Metadata: r.segs[0].md, HardState: r.state.hard.proto(),
 		Start: r.start, Entries: r.entries, Covered: r.covered, Skipped: r.skipped,
-		Repaired: r.repaired, Truncated: r.truncated,
+		Repaired: r.repaired,
 	}
 }
 
@@ -137,12 +136,12 @@ type recovery struct {
 	terms    index // holds only the terms, including those of the entries before start
 	slab     []entrySlab
 
-	closed    bool // the last batch read is the marker of Close
-	repaired  string
-	truncated bool
+	closed   bool // the last batch read is the marker of Close
+	repaired string
 
 	lastBatches []batch // valid batches of the last segment that resume may copy
 	end         int64   // file offset just after the last valid batch
+	needed      int64   // size below which the last segment would look cut short
 	numDurable  int     // how many of the batches in lastBatches are known to be durable
 }
 
@@ -315,9 +314,21 @@ func (r *recovery) checkTail(seg *segment, end, watermark int64, seed uint32) er
 			return r.corrupt(seg.name, end, "no valid batch found, although all data before offset %d had been synced to disk", h.watermark)
 		}
 	}
-	switch r.truncated = r.isTruncated(end, seed); {
-	case r.truncated:
-		r.repaired = fmt.Sprintf("%s was truncated to %d bytes; acknowledged writes may be lost", seg.name, len(r.buf))
+	size := int64(len(r.buf))
+	r.needed = end + batchHeaderSize
+	if h, err := parseBatchHeader(r.buf, end, seed); err == nil {
+		r.needed += int64(h.length)
+	}
+
+	// A file that has lost only unused space still shows the marker of Close, or zeros.
+	endsEarly := !r.closed && size < r.needed
+	switch {
+	case endsEarly && seg.wasCut(size, end, r.needed):
+		return r.corrupt(seg.name, end, "the file was cut short to %d bytes, so acknowledged writes may be missing; "+
+			"if it is a copy, copy it again", size)
+	case endsEarly && seg.allocated == 0 && size < r.cfg.SegmentSize:
+		r.repaired = fmt.Sprintf("%s, from an earlier release, has only %d bytes; "+
+			"unless the disk was full, it was cut short and acknowledged writes may be lost", seg.name, size)
 	case tail > 0:
 		r.repaired = fmt.Sprintf("discarded an incomplete write of %d bytes at offset %d of %s; that write was never acknowledged", tail, end, seg.name)
 	}
@@ -331,20 +342,26 @@ func (r *recovery) checkTail(seg *segment, end, watermark int64, seed uint32) er
 	return nil
 }
 
-// isTruncated reports whether the last segment's file ends within the batch at end, or where that
-// batch would begin. A crash cannot cause this, because the file is preallocated. A file that has lost
-// only unused space still shows the zeros after its last batch.
-func (r *recovery) isTruncated(end int64, seed uint32) bool {
-	size := int64(len(r.buf))
-	if r.closed || size >= r.cfg.SegmentSize {
-		return false
+// minOldSegment is the least that release 0.9.0 or earlier preallocated.
+const minOldSegment = 256 << 10
+
+// wasCut reports whether the last segment's file has lost its end. The file has the given size,
+// and lacks part of the batch, or of the room for a batch header, between the offsets end and next.
+func (h header) wasCut(size, end, next int64) bool {
+	if h.allocated > 0 {
+		return size < h.allocated
 	}
 
-	next := end + batchHeaderSize
-	if h, err := parseBatchHeader(r.buf, end, seed); err == nil {
-		next += int64(h.length)
+	// Without a recorded size, accept whatever the release that wrote the file could have left.
+	switch {
+	case size == end, size == end+batchHeaderSize: // trimmed by a start on a full disk
+		return false
+	case end == headerSize: // a torn first batch, which was allowed to extend the file
+		return size < minOldSegment
+	case next == end+batchHeaderSize: // filled to its last bytes
+		return size < minOldSegment
 	}
-	return next > size
+	return true
 }
 
 // trimZeros returns b without its trailing zeros, skipping a block at a time where possible.
@@ -425,8 +442,8 @@ func (r *recovery) resume() (*Log, error) {
 		l.index.begin(s, 0) // the next segment sets the end
 	}
 	// If the disk is full, release the unused preallocated space of the old segment. The rest must
-	// not look truncated if this start fails.
-	l.makeRoom = func() { r.trim(&old, min(old.size, r.end+batchHeaderSize)) }
+	// not look cut short if this start fails.
+	l.makeRoom = func() { r.trim(&old, min(old.size, r.needed)) }
 	if err := l.beginSegment(h, payloads, 0); err != nil {
 		return nil, err
 	}

@@ -32,6 +32,8 @@ type header struct {
 	hard    hardState
 	prevEnd int64 // end of the valid part of the previous segment
 	reset   bool  // all earlier segments are obsolete
+	// allocated is the file's size when it was created, or 0 if release 0.9.0 or earlier wrote it.
+	allocated int64
 }
 
 func (h header) name() string {
@@ -67,7 +69,7 @@ func (h header) encode() []byte {
 	le.PutUint32(b[12:], flags)
 	for i, v := range []uint64{
 		h.salt, h.md.NodeID, h.md.ClusterID, h.seq, h.pos.Index, h.pos.Term,
-		h.hard.term, h.hard.vote, h.hard.commit, uint64(h.prevEnd),
+		h.hard.term, h.hard.vote, h.hard.commit, uint64(h.prevEnd), uint64(h.allocated),
 	} {
 		le.PutUint64(b[16+8*i:], v)
 	}
@@ -89,7 +91,7 @@ func decodeHeader(b []byte) (header, error) {
 	if v := le.Uint32(b[8:]); v != formatVersion {
 		return header{}, fmt.Errorf("%w %d: this release supports version %d; run the release that wrote the log, or a newer release", ErrVersion, v, formatVersion)
 	}
-	var v [10]uint64
+	var v [11]uint64
 	for i := range v {
 		v[i] = le.Uint64(b[16+8*i:])
 	}
@@ -97,7 +99,7 @@ func decodeHeader(b []byte) (header, error) {
 	return header{
 		salt: v[0], md: Metadata{v[1], v[2]}, seq: v[3], pos: Position{v[4], v[5]},
 		hard:    hardState{set: flags&2 != 0, term: v[6], vote: v[7], commit: v[8]},
-		prevEnd: int64(v[9]), reset: flags&1 != 0,
+		prevEnd: int64(v[9]), reset: flags&1 != 0, allocated: int64(v[10]),
 	}, nil
 }
 
@@ -135,6 +137,8 @@ func (c Config) create(h header, payloads [][]byte, room int64, makeRoom func())
 	if err != nil {
 		return nil, segment{}, 0, err
 	}
+	h.allocated = size
+	copy(content, h.encode())
 	if _, err := f.WriteAt(content, 0); err != nil {
 		return nil, segment{}, 0, err
 	}

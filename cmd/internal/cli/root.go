@@ -28,7 +28,9 @@ import (
 	"github.com/musterhq/muster/cmd/internal/demo"
 	"github.com/musterhq/muster/cmd/internal/support/help"
 	"github.com/musterhq/muster/cmd/internal/support/release"
+	"github.com/musterhq/muster/core/node/datadir"
 	core "github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/base/termescape"
@@ -81,10 +83,14 @@ func Run(argv []string) int {
 var unitCommands = []string{"muster server", "muster agent", "muster registrar", "muster dns", "muster link", "muster backup run"}
 
 // needsOperator reports whether an error at a daemon's start would recur until someone changes the
-// settings. An address that the host lacks does not count, because the network may still be starting.
+// settings or the data. An address that the host lacks does not count, because the network may
+// still be starting.
 func needsOperator(err error) bool {
 	if e, ok := errors.AsType[*net.OpError](err); ok && e.Op == "listen" {
 		return !errors.Is(e, syscall.EADDRNOTAVAIL)
+	}
+	if errors.Is(err, wal.ErrCorrupt) || errors.Is(err, datadir.ErrSharedLog) {
+		return true
 	}
 	if r, ok := errors.AsType[*enroll.Refusal](err); ok {
 		return r.Final()

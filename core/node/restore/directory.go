@@ -76,7 +76,8 @@ func checkUnused(fs vfs.FS, dir string) error {
 			return fmt.Errorf("%s: %w: it holds %q; %s", dir, ErrDirInUse, name, remedy)
 		}
 	}
-	return nil
+	log, err := datadir.AcquireLog(fs, dir)
+	return errors.Join(err, log.Close())
 }
 
 // checkSpace returns an error unless the disk has room for the given number of copies of the state,
@@ -154,7 +155,8 @@ func removeFiles(fs vfs.FS, dir string) error {
 	return err
 }
 
-// filesIn returns the sizes of the files in dir by path. A missing directory counts as empty.
+// filesIn returns the sizes of the files in dir by path, except datadir.LogOwner. A missing
+// directory counts as empty.
 func filesIn(fs vfs.FS, dir string) (map[string]int64, error) {
 	names, err := fs.ReadDir(dir)
 	if errors.Is(err, os.ErrNotExist) {
@@ -163,7 +165,7 @@ func filesIn(fs vfs.FS, dir string) (map[string]int64, error) {
 	files := map[string]int64{}
 	for _, name := range names {
 		path := filepath.Join(dir, name)
-		if info, _ := fs.Stat(path); !info.IsDir {
+		if info, _ := fs.Stat(path); !info.IsDir && name != datadir.LogOwner {
 			files[path] = info.Size
 		}
 	}

@@ -148,6 +148,12 @@ func Replace(ctx context.Context, cfg Config, v *machine.View, opts Options, sav
 	if err := j.checkSpace(copies); err != nil {
 		return 0, err
 	}
+	log, err := datadir.AcquireLogToErase(j.FS, j.Dir)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, log.Close()) }()
+	log.Claim(j.Logger)
 	if err := save(); err != nil {
 		return 0, err
 	}

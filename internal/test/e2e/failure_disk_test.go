@@ -130,16 +130,6 @@ func TestATornTailIsRepaired(t *testing.T) {
 			requireValues(t, m, 50)
 		})
 	}
-	t.Run("cut short", func(t *testing.T) {
-		m := killedWithLog(t)
-		file := segments(t, m)[len(segments(t, m))-1]
-		at := patchFile(t, file, "value-49", func([]byte) {})
-		if err := os.Truncate(file, int64(at)+2); err != nil {
-			t.Fatal(err)
-		}
-		m.Start(t)
-		requireValues(t, m, 49)
-	})
 	t.Run("garbage behind the end", func(t *testing.T) {
 		m := killedWithLog(t)
 		file := segments(t, m)[len(segments(t, m))-1]

@@ -1,0 +1,144 @@
+package e2e
+
+import (
+	"crypto/sha256"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/internal/process/systemd"
+)
+
+// digestsOfLog returns the digests of the files in a member's log directory.
+func digestsOfLog(t *testing.T, dir string) map[string][sha256.Size]byte {
+	t.Helper()
+	digests := map[string][sha256.Size]byte{}
+	for _, file := range must[[]string](t)(filepath.Glob(filepath.Join(dir, "log", "*"))) {
+		digests[filepath.Base(file)] = sha256.Sum256(read(t, file))
+	}
+	return digests
+}
+
+// requireUnitFailsOnLog starts m as systemd would, and returns the error with which it refuses its log.
+func requireUnitFailsOnLog(t *testing.T, m *Member, wants ...string) string {
+	t.Helper()
+	before := digestsOfLog(t, m.Dir)
+	env := []string{"NOTIFY_SOCKET=" + filepath.Join(t.TempDir(), "notify"), systemIs(t, "running")}
+	r := runProgram(t, env, "", muster, m.CommandArgs()...)
+	requireRefusal(t, r, systemd.ExitConfig, wants...)
+	if !maps.Equal(before, digestsOfLog(t, m.Dir)) {
+		t.Error("the refused start changed the log")
+	}
+	return r.stderr
+}
+
+// runAdvised runs the first group of pattern in message as a shell command.
+func runAdvised(t *testing.T, message, pattern string) {
+	t.Helper()
+	found := regexp.MustCompile(pattern).FindStringSubmatch(message)
+	if found == nil {
+		t.Fatalf("no command matches %s in:\n%s", pattern, message)
+	}
+	command := strings.Replace(found[1], "muster ctl", muster+" ctl", 1)
+	if r := runProgram(t, nil, "", "/bin/sh", "-c", command); r.code != 0 {
+		t.Fatalf("%s exits %d: %s", command, r.code, r.stderr)
+	}
+}
+
+func TestALogThatWasCutShortStopsEveryStartUntilItIsRescued(t *testing.T) {
+	t.Parallel()
+	m := killedWithLog(t)
+	m.Start(t)
+	last := put(t, connect(t, m.Client), "last", "lost-with-the-cut").Header.Revision
+	m.Kill()
+	file := segments(t, m)[len(segments(t, m))-1]
+	if err := os.Truncate(file, int64(patchFile(t, file, "value-30", func([]byte) {}))); err != nil {
+		t.Fatal(err)
+	}
+
+	var message string
+	for range 2 {
+		message = requireUnitFailsOnLog(t, m, filepath.Base(file), "cut short", "damage.md")
+	}
+	runAdvised(t, message, `'(muster ctl cluster recover [^']*)'`)
+	runAdvised(t, message, `'(muster ctl cluster recover [^']*) --dry-run'`)
+	m.Start(t)
+	requireValues(t, m, 30)
+	if next := put(t, connect(t, m.Client), "next", "v").Header.Revision; next <= last {
+		t.Errorf("revision %d follows revision %d", next, last)
+	}
+}
+
+func TestACopyOfADataDirectoryCannotWriteToTheOriginalsLog(t *testing.T) {
+	t.Parallel()
+	home := t.TempDir()
+	m := newMember(t, "m1", "--wal-dir="+filepath.Join(home, "wal"))
+	original, drill, moved := filepath.Join(home, "data"), filepath.Join(home, "drill"), filepath.Join(home, "moved")
+	serves := func(dir string) {
+		t.Helper()
+		m.Dir = dir
+		m.Start(t)
+		requireValues(t, m, 1)
+		m.Stop(t)
+	}
+	copyDir := func(from, to string) {
+		t.Helper()
+		if r := runProgram(t, nil, "", "cp", "-a", from, to); r.code != 0 {
+			t.Fatal(r.stderr)
+		}
+	}
+	rescue := func(dir string) result {
+		return runProgram(t, nil, "", muster, "ctl", "cluster", "recover", "--rescue", "--data-dir", dir)
+	}
+	m.Dir = original
+	m.Start(t)
+	put(t, connect(t, m.Client), "k00", "value-00")
+	m.Stop(t)
+	before := digestsOfLog(t, original)
+
+	copyDir(original, drill)
+	m.Dir = drill
+	requireUnitFailsOnLog(t, m, "belongs to "+original)
+	refused := rescue(drill)
+	if _, err := os.Stat(filepath.Join(drill, "before-recovery.db")); refused.code != 1 || err == nil {
+		t.Fatalf("the recovery of a copy has begun, and exits %d: %s", refused.code, refused.stderr)
+	}
+	runAdvised(t, refused.stderr, `a log of its own, run '([^']*)'`)
+	if r := rescue(drill); r.code != 0 {
+		t.Fatal(r.stderr)
+	}
+	serves(drill)
+	if !maps.Equal(before, digestsOfLog(t, original)) {
+		t.Fatal("the drill changed the original's log")
+	}
+
+	// A copy takes over once the original gives the log up, and keeps it through a recovery.
+	copyDir(original, moved)
+	m.Dir = moved
+	runAdvised(t, requireUnitFailsOnLog(t, m), `for good, run '([^']*)'`)
+	if r := rescue(moved); r.code != 0 {
+		t.Fatal(r.stderr)
+	}
+	m.Dir = filepath.Join(t.TempDir(), "copy")
+	copyDir(moved, m.Dir)
+	requireUnitFailsOnLog(t, m, "belongs to "+moved)
+	serves(moved)
+
+	// Release 0.9.0 recorded no owner. Its directory is moved to another file system.
+	if err := os.Remove(filepath.Join(home, "wal", "data-dir")); err != nil {
+		t.Fatal(err)
+	}
+	far := filepath.Join(t.TempDir(), "far")
+	copyDir(moved, far)
+	if err := os.RemoveAll(moved); err != nil {
+		t.Fatal(err)
+	}
+	runAdvised(t, rescue(far).stderr, `was moved, run '([^']*)'`)
+	if r := rescue(far); r.code != 0 {
+		t.Fatal(r.stderr)
+	}
+	serves(far)
+}

@@ -37,8 +37,9 @@ const magic = "age-encryption.org/"
 // Recipients says who can decrypt a new file.
 type Recipients struct{ list []age.Recipient }
 
-// ParseRecipients parses public keys of the form age1…. Its errors do not quote the keys, one of
-// which may be a private key by mistake.
+// ParseRecipients parses public keys of the form age1…, and checks that one file can be encrypted
+// for all of them. Its errors do not quote the keys, one of which may be a private key by
+// mistake.
 func ParseRecipients(keys []string) (Recipients, error) {
 	var r Recipients
 	for i, key := range keys {
@@ -47,6 +48,13 @@ func ParseRecipients(keys []string) (Recipients, error) {
 			return Recipients{}, fmt.Errorf("recipient %d is not an age public key, which starts with age1: 'age-keygen -y KEYFILE' prints it", i+1)
 		}
 		r.list = append(r.list, parsed...)
+	}
+
+	if len(r.list) > 1 {
+		if _, err := age.Encrypt(io.Discard, r.list...); err != nil {
+			return Recipients{}, fmt.Errorf("the recipients cannot be combined (%w): "+
+				"give only post-quantum keys, which start with age1pq1, or only classic ones", err)
+		}
 	}
 	return r, nil
 }

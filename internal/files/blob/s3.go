@@ -98,7 +98,7 @@ func (b *bucket) List(ctx context.Context, prefix string) ([]Object, error) {
 	}
 	var objects []Object
 	options := minio.ListObjectsOptions{Prefix: b.prefix + prefix, Recursive: true, FetchOwner: new(false)}
-	for o := range b.client.Load().ListObjectsIter(ctx, b.name, options) {
+	for o := range b.client.Load().ListObjectsIter(tracePages(ctx, dog.feed), b.name, options) {
 		if o.Err != nil {
 			return nil, b.explain(ctx, "list", prefix, o.Err)
 		}

@@ -1,6 +1,7 @@
 package blob
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -77,7 +78,13 @@ func (b *bucket) diagnoseResponse(verb string, r minio.ErrorResponse) error {
 	fail := func(kind error, format string, args ...any) error {
 		return kindError{errors.New(termescape.Sprintf(format, args...)), kind}
 	}
-	switch code := clip.After(r.Code, maxServerText); {
+	code, reason := clip.After(r.Code, maxServerText), serverReason(r)
+	answer := code
+	if reason != "" {
+		answer += ": " + reason
+	}
+
+	switch {
 	case code == minio.NoSuchKey:
 		return fs.ErrNotExist
 	case code == minio.NoSuchBucket:
@@ -86,26 +93,50 @@ func (b *bucket) diagnoseResponse(verb string, r minio.ErrorResponse) error {
 		return errors.New("the clocks of this host and the S3 server differ too much; correct the wrong one")
 	case code == "InvalidAccessKeyId", code == "SignatureDoesNotMatch", code == "ExpiredToken", code == "InvalidToken", code == "InvalidTokenId":
 		b.keys.Expire() // the next call reads the file or asks the service again
-		return fail(errMisconfigured, "the server rejects the keys (%s); %s", code, b.keysHelp)
+		return fail(errMisconfigured, "the server rejects the keys (%s); %s", answer, b.keysHelp)
 	case code == minio.AuthorizationHeaderMalformed, code == minio.InvalidRegion, code == "PermanentRedirect", code == "IllegalLocationConstraintException":
 		if r.Region != "" {
 			return fail(errMisconfigured, "the bucket is in another region; use --s3-region %s",
 				clip.After(r.Region, maxServerText))
 		}
-		return fail(errMisconfigured, "the server rejects the region (%s); give the bucket's region in --s3-region", code)
+		return fail(errMisconfigured,
+			"the server rejects the region (%s); give the bucket's region in --s3-region", answer)
+	case code == "InvalidObjectState":
+		return fail(fs.ErrPermission, "the object is not readable (%s); restore it from its archive storage class, "+
+			"and exempt the backups from the lifecycle rule that moved it", answer)
 	case r.StatusCode == http.StatusForbidden, r.StatusCode == http.StatusUnauthorized:
 		b.keys.Expire()
+		if reason != "" && !strings.EqualFold(strings.TrimSuffix(reason, "."), "access denied") {
+			return fail(fs.ErrPermission, "access denied (%s); unless that names another cause, "+
+				"allow %s for these keys", answer, permissions[verb])
+		}
 		return fail(fs.ErrPermission, "access denied (%s); allow %s for these keys", code, permissions[verb])
 	case r.StatusCode == http.StatusBadRequest && strings.Contains(r.Message, "HTTP request to an HTTPS server"):
 		return fail(errMisconfigured, "the server requires TLS; start --s3-endpoint with https://")
-	case strings.HasPrefix(code, fmt.Sprint(r.StatusCode)):
-		// The body is not an S3 error. It could be any page, even one that repeats the request.
+	case !isS3Error(r):
 		return errors.New(termescape.Sprintf("the server answered %s; check that %s is a working S3 server", code, b.endpoint))
 	default:
 		return errors.New(termescape.Sprintf("the server answered %s (%s); check the S3 server at %s",
-			code, clip.After(r.Message, maxServerText), b.endpoint))
+			code, cmp.Or(reason, "no reason"), b.endpoint))
 	}
 }
 
-// maxServerText bounds a text from the server.
-const maxServerText = 200
+// isS3Error reports whether the response had the body of an S3 error.
+func isS3Error(r minio.ErrorResponse) bool {
+	return !strings.HasPrefix(r.Code, fmt.Sprint(r.StatusCode))
+}
+
+// serverReason returns the server's message, unless that may repeat the request and thus its session
+// token, as that of a signature error or an arbitrary page may.
+func serverReason(r minio.ErrorResponse) string {
+	if !isS3Error(r) || strings.Contains(r.Code, "Signature") {
+		return ""
+	}
+	return clip.After(strings.TrimSpace(r.Message), maxServerReason)
+}
+
+// These bound the texts from the server. Amazon's reasons name the cause after two long ARNs.
+const (
+	maxServerText   = 200
+	maxServerReason = 800
+)

@@ -52,12 +52,7 @@ func (b *bucket) chooseRoute(ctx context.Context) error {
 	}
 	var first, understood, last error
 	for i, client := range b.routes {
-		last = nil
-		for o := range client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix, Recursive: true, MaxKeys: 1, FetchOwner: new(false)}) {
-			last = o.Err
-			break
-		}
-		if last = cmp.Or(last, ctx.Err()); last == nil {
+		if last = cmp.Or(b.probe(ctx, client), ctx.Err()); last == nil {
 			b.client.Store(client)
 			return nil
 		}
@@ -76,6 +71,23 @@ func (b *bucket) chooseRoute(ctx context.Context) error {
 	return cmp.Or(understood, first)
 }
 
+// probe returns nil if the client can read the first page of a listing, which may be empty.
+func (b *bucket) probe(ctx context.Context, client *minio.Core) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	listed := false
+	ctx = tracePages(ctx, func() { listed = true; cancel() })
+	options := minio.ListObjectsOptions{Prefix: b.prefix, Recursive: true, MaxKeys: 1, FetchOwner: new(false)}
+	for o := range client.ListObjectsIter(ctx, b.name, options) {
+		if listed {
+			break
+		}
+		return o.Err
+	}
+	return nil
+}
+
 // A routeTransport sends requests to an endpoint's own host and path, which the client cannot do.
 type routeTransport struct {
 	next   http.RoundTripper
@@ -85,6 +97,7 @@ type routeTransport struct {
 }
 
 func (t routeTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	notePage(r)
 	r, err := t.address(r)
 	if err != nil {
 		return nil, err

@@ -52,6 +52,7 @@ func TestS3(t *testing.T) {
 		{"the credentials file is read again after a rejection", testKeysFile},
 		{"the metadata service is asked only with the flag", testIAM},
 		{"a denied upload is repeated only if a delete ran beside it", testPutBesideDelete},
+		{"an empty page with a new token is progress", testEmptyPages},
 		{"a broken download is an error", testBrokenDownload},
 		{"calls end when the server freezes or stops", testOutage},
 	} {
@@ -139,6 +140,9 @@ func testErrors(t *testing.T, server *s3test.Server) {
 		})
 		return o
 	}
+	refusing := func(code, message string) blob.Options {
+		return answering(403, "<Error><Code>"+code+"</Code><Message>"+message+"</Message></Error>")
+	}
 	withTLS := server.Options()
 	withTLS.Endpoint = strings.Replace(server.URL, "http:", "https:", 1)
 	for _, c := range []struct {
@@ -156,6 +160,12 @@ func testErrors(t *testing.T, server *s3test.Server) {
 		{location, answering(400, "<Error><Code>AuthorizationHeaderMalformed</Code><Region>eu-west-1</Region></Error>"), "--s3-region eu-west-1", true, false},
 		{location, answering(403, "<Error><Code>RequestTimeTooSkewed</Code></Error>"), "clocks", false, false},
 		{location, answering(507, "<Error><Code>Full</Code><Message>a\nb</Message></Error>"), `Full (a\nb)`, false, false},
+		{location, refusing("AccessDenied", strings.Repeat("arn:", 60)+" kms:Decrypt"), "kms:Decrypt", true, true},
+		{location, refusing("InvalidObjectState", "in Glacier"), "in Glacier); restore it", true, true},
+		{location, refusing("InvalidAccessKeyId", "the key is disabled"), "the key is disabled", true, false},
+		{location, refusing("SignatureDoesNotMatch", s3test.SecretKey), "(SignatureDoesNotMatch)", true, false},
+		{location, refusing("IncompleteSignature", s3test.SecretKey), "(IncompleteSignature)", true, true},
+		{location, answering(401, s3test.SecretKey), "allow s3:", true, true},
 		{location, answering(418, s3test.SecretKey), "a working S3 server", false, false},
 	} {
 		for method, err := range callAll(t.Context(), open(t, c.location, c.options)) {

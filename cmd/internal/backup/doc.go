@@ -11,7 +11,8 @@
 //   - The worker's maintainer takes bases, verifies and prunes.
 //
 // The lock only saves work. Objects are immutable and segments may overlap, so the archive stays
-// correct if several runners write it. Runners of different clusters are the subject of fork.go.
+// correct if several runners write it. A runner refuses the archive of an unrelated cluster
+// (owner.go). Runners of copies of one cluster are the subject of fork.go.
 //
 // The decisions are in buffer.go, choose.go, schedule.go and health.go, and take the time as an
 // argument.

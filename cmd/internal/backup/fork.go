@@ -173,13 +173,3 @@ func (m *maintainer) markConflict(ctx context.Context, t *archive.Timeline, inde
 	m.note(ctx, opVerify, err)
 	return err == nil
 }
-
-// warnOfStrangers logs if the archive holds a cluster from which this one does not descend.
-func (r *reader) warnOfStrangers(c *archive.Catalog, history historyid.ID) {
-	for _, t := range c.Timelines {
-		if t.History.Known() && t.History.Lineage != history.Lineage && r.throttle.allows(time.Now(), "lineage") {
-			r.log.Warn("the archive holds the backups of an unrelated cluster, and a restore may pick the wrong one; check --to, and give each cluster its own archive",
-				"destination", r.vault.String(), "other_timeline", t.Name)
-		}
-	}
-}

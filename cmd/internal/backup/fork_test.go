@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/archive"
+	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/internal/base/moment"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
@@ -77,13 +78,16 @@ func TestConflictIsRecordedAsAFailedVerification(t *testing.T) {
 	})
 }
 
-func TestUnrelatedClusterIsReported(t *testing.T) {
+func TestARestoredCopyIsReported(t *testing.T) {
 	simulate(t, func(f *fixture) {
-		first, other := f.start(), membertest.Open(f.T)
-		second := f.launch(through(&cable{member: other}))
-		f.within(2*reviewInterval, "the record names the newer timeline", func() bool { return strings.Contains(f.record().Sharing, "newer timeline") })
-		if second.logged("unrelated cluster") != 1 || first.logged("its own archive") != 1 {
-			f.Error("each runner should warn once")
+		first, drill := f.start(), membertest.Open(f.T)
+		drill.Replace(f.T, f.member.View(), restore.Options{})
+		f.launch(through(&cable{member: drill}))
+		f.within(3*reviewInterval, "the record names the newer timeline", func() bool {
+			return strings.Contains(f.record().Sharing, "newer timeline")
+		})
+		if first.logged("its own archive") != 1 {
+			f.Error("the first runner should warn once")
 		}
 		f.wantTimelines(2)
 	})

@@ -108,6 +108,9 @@ func (k *keeper) claim(parent context.Context) lockState {
 		k.note(parent, opLock, err)
 		return lockUnknown
 	}
+	if !k.mayWrite(k.opened.Load()) { // the cluster may not have answered before
+		return lockUnknown
+	}
 	for _, holder := range holders.KVs {
 		// A key without a lease belongs to no runner, and would never expire.
 		if holder.Lease != 0 && (k.session == nil || holder.Lease != k.session.Lease()) {

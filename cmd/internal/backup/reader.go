@@ -66,8 +66,8 @@ func (w *worker) read(ctx context.Context) {
 func (r *reader) timeout() time.Duration { return silenceLimit << min(r.timeouts/2, 2) }
 
 // connect returns a feed that continues the buffer, and changes the timeline if necessary. It
-// returns neither a feed nor an error if the storage has failed, which has then been noted, or if
-// another runner should start the timeline.
+// returns neither a feed nor an error if the storage has failed, which has then been noted, if
+// the runner is ending, or if another runner should start the timeline.
 func (r *reader) connect(ctx context.Context) (*feed, error) {
 	history := r.history()
 	if !history.Known() {
@@ -97,8 +97,10 @@ func (r *reader) connect(ctx context.Context) (*feed, error) {
 		r.deferred = time.Time{}
 		return nil, nil //nolint:nilerr // see above
 	}
+	if !r.mayWrite(catalog) {
+		return nil, nil
+	}
 	r.warnOfPlaintext(catalog)
-	r.warnOfStrangers(catalog, history)
 	forked := catalog.Timeline(r.snapshot().forked)
 	for _, t := range catalog.Resumable(history) {
 		// Another runner of this cluster may have started a timeline since the fork.

@@ -17,7 +17,6 @@ import (
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/files/blob"
 	"github.com/musterhq/muster/internal/identity/binding"
-	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/internal/keyspace/backupstatus"
 	"github.com/musterhq/muster/sdk"
 )
@@ -36,10 +35,10 @@ type runner struct {
 	abort    context.CancelCauseFunc // ends Run with a fatalError
 	throttle throttle
 
-	worker   atomic.Pointer[worker]       // nil on a standby
-	newest   atomic.Pointer[historyid.ID] // the history of the newest timeline at the start
-	unopened atomic.Bool                  // the last attempt to open the archive failed
-	written  atomic.Bool                  // an upload has succeeded
+	worker   atomic.Pointer[worker]          // nil on a standby
+	opened   atomic.Pointer[archive.Catalog] // the timelines' histories when the archive was opened
+	unopened atomic.Bool                     // the last attempt to open the archive failed
+	written  atomic.Bool                     // an upload has succeeded
 
 	mu     sync.Mutex
 	faults faults
@@ -50,7 +49,7 @@ type runner struct {
 type fatalError struct{ error }
 
 // Run backs up the cluster until ctx ends, and then uploads what it has read. It retries all
-// failures, except for a misconfiguration that it finds at the start.
+// failures, except for a misconfiguration that it finds at the start, and [ErrForeignArchive].
 func Run(ctx context.Context, cfg Config) error {
 	if err := cfg.Validate(); err != nil {
 		return err
@@ -99,7 +98,7 @@ func (r *runner) run(ctx context.Context) (err error) {
 			}
 		})
 	}
-	if r.cfg.Ready != nil && ctx.Err() == nil {
+	if r.mayWrite(r.opened.Load()) && r.cfg.Ready != nil && ctx.Err() == nil {
 		r.cfg.Ready()
 	}
 	h := herald{runner: r}
@@ -133,20 +132,23 @@ func (r *runner) openArchive(ctx context.Context) *vault.Vault {
 	if err != nil {
 		return nil
 	}
-	if n := len(c.Timelines); n > 0 {
-		r.newest.Store(&c.Timelines[n-1].History)
+	histories := new(archive.Catalog) // the whole listing is too large to keep
+	for _, t := range c.Timelines {
+		histories.Timelines = append(histories.Timelines, &archive.Timeline{History: t.History})
 	}
+	r.opened.Store(histories)
 	return v.WithKeys(r.cfg.Keys)
 }
 
 // recognize compares the cluster at an endpoint with the one that was last archived.
 func (r *runner) recognize(ctx context.Context, endpoint string) binding.Evidence {
-	newest := r.newest.Load()
-	if newest == nil {
+	c := r.opened.Load()
+	if c == nil || len(c.Timelines) == 0 {
 		return binding.Plausible
 	}
+	newest := c.Timelines[len(c.Timelines)-1].History
 	switch seen := r.client.Conn().(binding.Conn).Probe(ctx, endpoint).History; {
-	case seen == *newest:
+	case seen == newest:
 		return binding.Match
 	case seen.Lineage == newest.Lineage:
 		return binding.Plausible

@@ -19,6 +19,9 @@ import (
 type Options struct {
 	// Timeline, if not empty, selects a timeline by the start of its name.
 	Timeline string
+	// AnyCluster lets [Restore] choose among the timelines of several clusters. The caller must then
+	// check whose state it got.
+	AnyCluster bool
 	// Progress, if not nil, is called often, on the caller's goroutine.
 	Progress func(Progress)
 }
@@ -48,6 +51,12 @@ func Restore(ctx context.Context, v *vault.Vault, at moment.Moment, o Options) (
 	if r.catalog, err = r.list(ctx, o.Timeline); err != nil {
 		return Result{}, err
 	}
+	if o.Timeline == "" && !o.AnyCluster {
+		if err := r.catalog.CheckOneCluster(); err != nil {
+			return Result{}, err
+		}
+	}
+
 	for {
 		if res, err := r.restore(ctx, at, o.Timeline); !errors.Is(err, errPruned) {
 			return res, err

@@ -49,8 +49,9 @@ func restoreCommand() *cobra.Command {
 		Long: `Rebuild the cluster's state at a moment, and create a data directory for a member of a new cluster.
 The command needs only the archive and its key. Without --at, it restores the newest state. It never
 restores another moment than the one that you ask for: if a wrong clock has made a time uncertain, it
-names the revisions to choose from. If a copy of the cluster wrote to the same archive, the newest
-state may be the copy's: a warning then names the timelines to choose from.
+names the revisions to choose from. An archive that holds several clusters needs --timeline. If a
+restored copy of the cluster wrote to the same archive, the newest state may be the copy's: a warning
+then names the timelines to choose from.
 
 The command repeats the archive's later revocations of identities and tokens, and names them. A client
 whose key was replaced counts as revoked. Later changes to users, passwords, roles and host groups

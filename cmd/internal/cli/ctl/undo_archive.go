@@ -43,7 +43,9 @@ func (o *undoFlags) readArchive(ctx context.Context, v *invocation, prefix strin
 		return past, "", refuseOtherCluster(backup, own)
 	}
 	// Only the replay can choose the timeline, because a wrong clock misdates the catalog.
-	res, err := replay.Restore(ctx, backup, m, replay.Options{Timeline: o.archive.Timeline, Progress: archiveflags.Progress(v.err)})
+	res, err := replay.Restore(ctx, backup, m, replay.Options{
+		Timeline: o.archive.Timeline, AnyCluster: !o.otherCluster, Progress: archiveflags.Progress(v.err),
+	})
 	if err != nil {
 		return past, "", hintIfTooLate(err)
 	}

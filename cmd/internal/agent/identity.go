@@ -97,9 +97,12 @@ func (a *agent) openIdentity(ctx context.Context) error {
 		enrollCtx, cancel = context.WithTimeout(ctx, switchTimeout)
 		defer cancel()
 	}
+	if stored.OnForeignToken == nil { // the registrar has its own way to stop
+		stored.OnForeignToken = a.fail
+	}
 	id, err := stored.Open(enrollCtx, cfg.node, cfg.givenEndpoints(), a.log)
 	if err != nil {
-		if ctx.Err() != nil || !cfg.hasManualCredentials() {
+		if ctx.Err() != nil || !cfg.hasManualCredentials() || errors.Is(err, daemonid.ErrForeignToken) {
 			return err
 		}
 		a.log.Error("not enrolled; using the earlier credentials", "error", err)

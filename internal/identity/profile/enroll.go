@@ -49,7 +49,7 @@ func Enroll(ctx context.Context, dir string, t enroll.Token, name string, log *s
 		return nil, fmt.Errorf("%s holds the identity %s, but the token is for the kind %s: use another directory", old.dir, old.User(), t.Kind)
 	case old.TokenID() == t.ID && old.Rights().Ephemeral == 0:
 		return old, nil
-	case !old.needsToken(ctx, t, log):
+	case !old.needsToken(ctx, t):
 		if t.ID != old.TokenID() && t.Name == old.Name() && cmp.Or(name, t.Name) == t.Name && old.Trusts(t.Pin) && old.Refusal(t.ID) == nil {
 			err = old.changeRights(ctx, t, log)
 		}
@@ -76,7 +76,7 @@ func wasRevoked(err error) bool {
 }
 
 // needsToken reports whether t is of the profile's cluster, and that cluster refuses the identity.
-func (p *Profile) needsToken(ctx context.Context, t enroll.Token, log *slog.Logger) bool {
+func (p *Profile) needsToken(ctx context.Context, t enroll.Token) bool {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	// The members may all have moved. An address of another cluster fails verification.
@@ -87,8 +87,6 @@ func (p *Profile) needsToken(ctx context.Context, t enroll.Token, log *slog.Logg
 		return IsDisowned(err)
 	}
 	p.via, p.moves = nil, nil
-	log.Warn("ignoring the enrollment token, which seems to be of another cluster, or from after a reset of the CAs; to use the token, move the identity's directory aside",
-		"user", p.User(), "directory", p.dir, "token", t.ID)
 	return false
 }
 

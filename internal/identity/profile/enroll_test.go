@@ -189,11 +189,13 @@ func TestAnExistingProfileIsReplacedOnlyIfRevoked(t *testing.T) {
 
 	revoke(m, p)
 	before := files(t, dir)
-	var log bytes.Buffer
 	token := foreign.Token()
-	kept, err := Enroll(t.Context(), dir, token, "ann", slog.New(slog.NewTextHandler(&log, nil)))
-	if err != nil || kept.Trusts(token.Pin) || len(foreign.Calls()) > 0 || !strings.Contains(log.String(), "another cluster") {
-		t.Errorf("a foreign token: got %v, %d calls and the log %q", err, len(foreign.Calls()), &log)
+	kept, err := Enroll(t.Context(), dir, token, "ann", nil)
+	if err != nil || kept.Trusts(token.Pin) || len(foreign.Calls()) > 0 {
+		t.Errorf("a foreign token: got %v and %d calls", err, len(foreign.Calls()))
+	}
+	if is, err := kept.IsForeign(t.Context(), token); !is {
+		t.Errorf("a foreign token beside a revoked identity is not recognized: %v", err)
 	}
 	m.SetAnswer(func(c enrolltest.Call, r *enroll.Response) bool {
 		return enrolltest.Refuse(map[bool]enroll.Code{true: enroll.IdentityRevoked, false: enroll.TokenSpent}[c.Token == ""])(c, r)

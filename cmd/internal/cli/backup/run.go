@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/cmd/internal/agent"
 	"github.com/musterhq/muster/cmd/internal/backup"
 	"github.com/musterhq/muster/cmd/internal/support/connect"
+	"github.com/musterhq/muster/cmd/internal/support/daemonid"
 	"github.com/musterhq/muster/cmd/internal/support/help"
 	"github.com/musterhq/muster/internal/files/blob"
 	"github.com/musterhq/muster/internal/identity/certmetric"
@@ -73,7 +74,7 @@ from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from the AWS credentials fi
 			if o.Logger, err = logs.Open(cmd.ErrOrStderr(), new(slog.LevelVar)); err != nil {
 				return err
 			}
-			return o.run(ctx)
+			return daemonid.StopOnForeignToken(ctx, o.run, o.cluster.stored)
 		},
 	}
 	f := cmd.Flags()
@@ -146,7 +147,10 @@ func (o *runOptions) run(ctx context.Context) (err error) {
 	o.Metrics, o.Connected = registry, o.cluster.keepValid
 	o.Ready = func() { systemd.Notify(log, systemd.Ready) }
 	defer context.AfterFunc(ctx, func() { systemd.Notify(log, systemd.Stopping) })()
-	return backup.Run(ctx, o.Config)
+	if err = backup.Run(ctx, o.Config); errors.Is(err, backup.ErrForeignArchive) {
+		return systemd.Final(err)
+	}
+	return err
 }
 
 // tempDir returns a writable directory for a base in transit. It prefers the data directory,

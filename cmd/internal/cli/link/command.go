@@ -20,6 +20,7 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/agent"
 	"github.com/musterhq/muster/cmd/internal/support/connect"
+	"github.com/musterhq/muster/cmd/internal/support/daemonid"
 	"github.com/musterhq/muster/cmd/internal/support/help"
 	"github.com/musterhq/muster/discovery/link"
 	"github.com/musterhq/muster/internal/base/parse"
@@ -122,6 +123,11 @@ func (o *options) run(ctx context.Context) error {
 	if err != nil {
 		return config.Usage(err)
 	}
+	start := func(ctx context.Context) error { return o.start(ctx, copies) }
+	return daemonid.StopOnForeignToken(ctx, start, o.local.stored, o.from.stored)
+}
+
+func (o *options) start(ctx context.Context, copies []link.Config) error {
 	log, certificates := o.shared.Logger, new(certmetric.Collector)
 	if o.metricsListen != "" {
 		stop, err := agent.ServeMetrics(ctx, o.metricsListen, log, certificates)
@@ -131,7 +137,11 @@ func (o *options) run(ctx context.Context) error {
 		defer func() { _ = stop() }() // it can fail only to close a connection
 	}
 	ready := systemd.Waiting(ctx, log, "waiting for the clusters")
-	for _, s := range []*side{&o.local, &o.from} {
+	sides := []*side{&o.local, &o.from}
+	if s := o.from.stored; s != nil && s.Profile != nil {
+		slices.Reverse(sides) // a foreign token must be refused before the other token is spent
+	}
+	for _, s := range sides {
 		err := s.open(ctx, o.linkName, o.shared.DC, certificates, log)
 		if ctx.Err() != nil {
 			return nil //nolint:nilerr // a signal ended the wait for the cluster

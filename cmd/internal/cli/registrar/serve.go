@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"github.com/musterhq/muster/cmd/internal/agent"
+	"github.com/musterhq/muster/cmd/internal/support/daemonid"
 	"github.com/musterhq/muster/internal/process/systemd"
 	"github.com/musterhq/muster/internal/protocol/removal"
 	lib "github.com/musterhq/muster/registrar"
@@ -23,8 +24,14 @@ type service struct {
 	logger  *slog.Logger
 }
 
-// serve keeps the services registered until a signal arrives or the command exits.
+// serve keeps the services registered until a signal arrives, the command exits, or the token turns
+// out to be another cluster's.
 func serve(ctx context.Context, s service) error {
+	keep := func(ctx context.Context) error { return keepRegistered(ctx, s) }
+	return daemonid.StopOnForeignToken(ctx, keep, s.cfg.Identity)
+}
+
+func keepRegistered(ctx context.Context, s service) error {
 	handled := []os.Signal{
 		syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT,
 		syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH, syscall.SIGCONT,

@@ -55,6 +55,13 @@ type Identity struct {
 	// OnRights, if it is set before Run, is called when an agent's rights have changed.
 	OnRights func()
 
+	// See foreign.go.
+	suspect   atomic.Pointer[enroll.Token]
+	suspected chan struct{} // signals a new suspect
+	vetting   chan struct{} // semaphore that guards foreign
+	foreign   error         // the verdict that stops the daemon
+	onForeign func(error)
+
 	// Only the goroutine of Run uses these.
 	pending      *enroll.Token // the offered token, until the cluster has answered
 	refusedToken string        // the ID of the last token that could not replace a refused identity
@@ -71,7 +78,10 @@ type ignoredToken struct {
 
 func newIdentity(p *profile.Profile, endpoints []string, log *slog.Logger) *Identity {
 	p.MayMoveTo(endpoints...)
-	return &Identity{Profile: p, fixed: endpoints, log: log, wake: make(chan struct{}, 1), checked: make(chan struct{})}
+	return &Identity{
+		Profile: p, fixed: endpoints, log: log, wake: make(chan struct{}, 1), checked: make(chan struct{}),
+		suspected: make(chan struct{}, 1), vetting: make(chan struct{}, 1),
+	}
 }
 
 // Endpoints returns the configured endpoints, or else the members as of the last renewal.
@@ -121,6 +131,7 @@ func (id *Identity) Offer(s *Stored) {
 		id.log.Warn("ignoring an unusable enrollment token; the existing identity needs none", "error", s.unusable)
 	}
 	id.given.Store(s.Token)
+	id.suspectToken(s.Token)
 	if s.Token != nil && s.Token.ID != id.TokenID() {
 		id.offer.Store(new(withEndpoints(*s.Token, id.fixed)))
 	}
@@ -144,6 +155,7 @@ func (id *Identity) Run(ctx context.Context, generation func(context.Context) (u
 		id.MarkStable(c.Conn())
 	}
 	wg.Go(func() { id.Keep(ctx, id.log, generation) })
+	wg.Go(func() { id.vetTokens(ctx) })
 	markChecked := sync.OnceFunc(func() { close(id.checked) })
 	tracker := pulse.Of(clients[0].Conn())
 	for endpoints := clients[0].Endpoints(); ctx.Err() == nil; {

@@ -63,6 +63,9 @@ type Stored struct {
 	Config
 	Profile *profile.Profile // nil before the first enrollment
 	Token   *enroll.Token
+	// OnForeignToken, if it is set before Open, is called once the identity's cluster has disowned a
+	// token. It must stop the daemon with the given error, and must not block.
+	OnForeignToken func(error)
 	// unusable explains why the token beside a Profile is ignored.
 	unusable error
 }
@@ -155,11 +158,19 @@ func CheckEndpoints(endpoints []string) error {
 
 // Open returns the identity. If there is none yet, it enrolls under the given name, and waits for
 // the cluster until ctx ends. If endpoints is not empty, it replaces the cluster's own list of
-// members.
+// members. It fails with [ErrForeignToken] if the identity's cluster does not know the token's CA.
 func (s *Stored) Open(ctx context.Context, name string, endpoints []string, log *slog.Logger) (*Identity, error) {
 	if s.Profile != nil {
 		id := newIdentity(s.Profile, endpoints, log)
 		id.Offer(s)
+		if err := id.vetToken(ctx); errors.Is(err, ErrForeignToken) {
+			return nil, err
+		} else if err != nil {
+			log.Warn("the identity does not know the enrollment token's CA; asking its cluster until that answers. "+
+				"If that cluster is gone or its CAs were reset, move the identity's directory aside",
+				"directory", id.Dir(), "error", err)
+		}
+		id.onForeign = s.OnForeignToken
 		return id, nil
 	}
 	p, err := profile.Enroll(ctx, s.Dir, withEndpoints(*s.Token, endpoints), name, log)
@@ -167,7 +178,10 @@ func (s *Stored) Open(ctx context.Context, name string, endpoints []string, log 
 		return nil, fmt.Errorf("cannot enroll as %s: %w", enroll.User(s.Kind, name), err)
 	}
 	log.Info("enrolled", "user", p.User(), "directory", p.Dir())
-	return newIdentity(p, endpoints, log), nil
+	id := newIdentity(p, endpoints, log)
+	id.onForeign = s.OnForeignToken
+	id.suspectToken(s.Token) // another process may have enrolled in the same directory meanwhile
+	return id, nil
 }
 
 // withEndpoints adds the configured endpoints to a token's addresses, which may be unreachable from

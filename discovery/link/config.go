@@ -35,9 +35,10 @@ type Config struct {
 	// If Leased is set, replicating a prefix also copies the source's keys that have a lease. The
 	// local copies have no lease, so they remain while the source is unreachable.
 	Leased bool
-	// If AcceptSource is set, Run accepts a source cluster that was restored or replaced, and
-	// applies the deletes that it had delayed for that reason. This covers only the cluster that is
-	// the source when Run starts. If the source is replaced again later, deletes are delayed again.
+	// If AcceptSource is set, Run accepts the source's data: it replaces the held keys, and applies
+	// the deletes that were delayed because the source was restored or replaced. This covers only
+	// the differences that exist when Run starts. If the last active replicator had AcceptSource
+	// too, it takes effect only after a difference has been reported.
 	AcceptSource bool
 	// MaxCount limits the number of instances or plain keys in the replica, and MaxBytes limits its
 	// size. Above either limit, replication stalls and the replica becomes stale.

@@ -174,11 +174,11 @@ func (c *replicator) successors(ctx context.Context, endpoints []string, answers
 		if a.err != nil || a.successor || !marked(a.Identity).Conflicts(bound) {
 			continue
 		}
-		var err error
-		if a.successor, err = c.accepted(ctx, a.Identity); err != nil {
+		at, err := c.acceptedAt(ctx, a.Identity)
+		if err != nil {
 			return nil, err
 		}
-		if !a.successor {
+		if a.successor = at != 0; !a.successor {
 			a.err = errNotSuccessor
 		}
 	}

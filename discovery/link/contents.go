@@ -15,7 +15,7 @@ func size(key string, value []byte) int { return len(key) + len(value) + 32 }
 // entry summarizes one key and its value. The zero entry stands for a missing key.
 type entry struct {
 	size int
-	sum  uint16
+	sum  uint32
 }
 
 func entryOf(key string, ch change) entry {
@@ -23,7 +23,7 @@ func entryOf(key string, ch change) entry {
 		return entry{}
 	}
 	sum := crc32.Update(crc32.ChecksumIEEE([]byte(key)), crc32.IEEETable, ch.value)
-	return entry{size(key, ch.value), uint16(sum)}
+	return entry{size(key, ch.value), sum}
 }
 
 // usage summarizes a set of keys. Config.MaxCount and Config.MaxBytes bound it.
@@ -37,7 +37,7 @@ type usage struct {
 // the old and the new entry. Only keys that start with countPrefix affect u.count.
 func (u *usage) replace(countPrefix, key string, before, after entry) {
 	u.bytes += int64(after.size - before.size)
-	u.sum += after.sum - before.sum
+	u.sum += uint16(after.sum - before.sum)
 	if strings.HasPrefix(key, countPrefix) {
 		u.count += min(after.size, 1) - min(before.size, 1)
 	}
@@ -47,7 +47,8 @@ func (u *usage) replace(countPrefix, key string, before, after entry) {
 type contents struct {
 	usage
 	entries map[string]entry
-	loaded  int64 // the local revision that load read
+	revs    map[string]int64 // the local revision of each key's last change
+	loaded  int64            // the local revision at which the replica was last read
 }
 
 func (c *contents) has(key string) bool { return c.entries[key].size > 0 }
@@ -57,9 +58,9 @@ func (c *replicator) load(ctx context.Context, each func(sdk.KV)) (edited bool, 
 	if c.held.matches(c.cursor) {
 		c.unedited = c.held
 	}
-	c.held = contents{entries: map[string]entry{}}
+	c.held = contents{entries: map[string]entry{}, revs: map[string]int64{}}
 	c.held.loaded, err = scan(ctx, c.cfg.Client, c.to, 0, func(kv sdk.KV) error {
-		c.record(kv.Key, change{value: kv.Value})
+		c.record(kv.Key, change{value: kv.Value}, kv.ModRevision)
 		each(kv)
 		return nil
 	})
@@ -73,13 +74,14 @@ func (c *replicator) load(ctx context.Context, each func(sdk.KV)) (edited bool, 
 	return edited, nil
 }
 
-// record updates the summary of the replica after a change was written.
-func (c *replicator) record(key string, ch change) {
+// record updates the summary of the replica after a change was written at the revision rev.
+func (c *replicator) record(key string, ch change, rev int64) {
 	e := entryOf(key, ch)
 	c.held.replace(c.counted, key, c.held.entries[key], e)
-	c.held.entries[key] = e
+	c.held.entries[key], c.held.revs[key] = e, rev
 	if ch.deleted {
 		delete(c.held.entries, key)
+		delete(c.held.revs, key)
 	}
 }
 

@@ -33,16 +33,26 @@
 // A source that was restored or bootstrapped again may be empty. The replicator detects this by the
 // history ID. If the source reports none, the signs are a changed cluster ID, a change of the
 // random ID that `muster ctl dc` stores, a lower revision, or different data at the cursor's
-// revision. The replicator then copies puts immediately but delays deletes: for ten minutes in the
-// registry, and for plain keys until Run is called with [Config.AcceptSource]. Drains are never
-// delayed. A checksum in the cursor distinguishes local edits from differences in the source.
+// revision. The replicator then delays deletes: for ten minutes in the registry, and for plain keys
+// until Run is called with [Config.AcceptSource]. The registry's puts and drains are never delayed.
+// A checksum in the cursor distinguishes local edits from differences in the source.
 //
-// # Local changes
+// # Held keys
 //
-// The source's data replaces local changes to a replica. For plain keys, the replicator logs each
-// such key, and the cursor names a few for a day. While it watches, it finds them by the previous
-// values that its writes return. When it reads all keys, it compares the replica with what it last
-// wrote.
+// A plain key is held if its local value may be newer than the source's: it was written locally, or
+// the source was restored. It follows again when the source writes it, or with AcceptSource. Local
+// deletions are repaired when the replicator next connects.
+//
+// A watch on the replica finds local writes. The cursor does not list the held keys, whose number is
+// unbounded. A listing finds them again: a value that differs is held unless the source wrote it
+// after the cursor's revision. For keys that the source lacks, the cursor has a few spans of local
+// revisions that tell a held key from one that the source has deleted. The cursor's checksum
+// includes the held values, so a replicator of release 0.9.0 resumes its watch and leaves them alone.
+//
+// The revisions of two clusters have no order. If both changed a key while the link could not see
+// which was first, the source wins, and the cursor names the key for a day. The replicator finds
+// such keys by the previous values that its writes return, and by comparing the replica with what it
+// last wrote.
 //
 // # Invalid configurations
 //

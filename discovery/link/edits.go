@@ -49,10 +49,9 @@ func (c *replicator) lastWritten(ctx context.Context) (contents, error) {
 }
 
 // localEdits returns those of the keys that were changed locally. All of the keys differ from the
-// source's listing, which is wanted. The map modified holds the revisions of those that are in the
-// replica, and edited is the result of load.
+// source's listing, which is wanted. The argument edited is the result of load.
 func (c *replicator) localEdits(
-	ctx context.Context, keys []string, wanted map[string]sdk.KV, modified map[string]int64, edited bool,
+	ctx context.Context, keys []string, wanted map[string]sdk.KV, edited bool,
 ) (edits []string, err error) {
 	var past contents
 	if edited {
@@ -65,7 +64,7 @@ func (c *replicator) localEdits(
 		// If the source has not changed a key since it was copied, the difference is local.
 		kv, listed := wanted[key]
 		copied := listed && kv.ModRevision <= c.cursor.Source.Revision && (kv.Lease == 0 || c.cursor.Leased)
-		switch rev := modified[key]; {
+		switch rev := c.held.revs[key]; {
 		case rev > c.writtenAt():
 			edits = append(edits, key)
 		case past.entries != nil:
@@ -144,7 +143,7 @@ func (c *replicator) replacedEdits(b batch, results []sdk.OpResult) (keys []stri
 func (c *replicator) noteOverwritten(keys ...string) {
 	slices.Sort(keys)
 	for _, key := range keys {
-		c.log.Warn("overwriting a local change; to keep it, make it in the source", "key", key)
+		c.log.Warn("overwriting a local deletion, or a local write to a key that the source has changed too", "key", key)
 	}
 	c.overwritten = c.overwritten.Add(time.Now(), keys...)
 }

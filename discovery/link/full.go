@@ -31,7 +31,7 @@ func (c *replicator) shed(ctx context.Context, listed batch) error {
 			return err
 		}
 		for _, key := range keys[:len(ops)] {
-			c.record(key, unusable[key])
+			c.record(key, unusable[key], 0)
 		}
 		keys = keys[len(ops):]
 	}

@@ -46,7 +46,7 @@ func TestAddressesAreAddedToAReplicaOfAnEarlierRelease(t *testing.T) {
 			// Leave the replica as release 0.3.0 writes it.
 			_ = stop()
 			key, cursor := linkstate.Key("eu", hostrecord.AddressKey("h1")), us.cursor()
-			*cursor.Sum -= entryOf(key, change{value: []byte(us.under(key)[""])}).sum
+			*cursor.Sum -= uint16(entryOf(key, change{value: []byte(us.under(key)[""])}).sum)
 			cursor.Addresses = false
 			us.del(key)
 			us.put(linkstate.CursorKey("eu"), string(cursor.Encode()))

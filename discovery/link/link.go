@@ -37,7 +37,8 @@ type replicator struct {
 
 	// unstored is the source cluster that an operator accepted with --accept-source. It is set only
 	// if that decision could not be saved because the store was full.
-	unstored *linkstate.Identity
+	unstored   *linkstate.Identity
+	unstoredAt int64 // the local revision of that decision
 
 	guard     []sdk.Cmp        // transaction comparisons that succeed only while the lock is held
 	cursor    linkstate.Cursor // the stored cursor
@@ -56,6 +57,8 @@ type replicator struct {
 
 	unedited    contents              // the value of held before load found local edits
 	overwritten linkstate.Overwritten // what the next cursor reports
+	holds       holds
+	loggedHolds map[string]bool // the held keys that were already logged
 }
 
 // Run replicates the source until ctx is done, and then returns nil. It retries while either
@@ -70,7 +73,7 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	cfg.DC = strings.ToLower(cfg.DC)
 	cfg.MaxCount, cfg.MaxBytes = cmp.Or(cfg.MaxCount, DefaultMaxCount), cmp.Or(cfg.MaxBytes, DefaultMaxBytes)
-	c := &replicator{layout: cfg.layout(), cfg: cfg, limits: defaultLimits}
+	c := &replicator{layout: cfg.layout(), cfg: cfg, limits: defaultLimits, loggedHolds: map[string]bool{}}
 	c.log = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)).With("dc", cfg.DC, "copy", c.to)
 	started, backoff := false, retry.Jittered(minRetry, maxRetry)
 	for {
@@ -148,6 +151,7 @@ func (c *replicator) runLocked(ctx context.Context) error {
 func (c *replicator) replicate(ctx context.Context) error {
 	backoff := retry.Jittered(minRetry, maxRetry)
 	for {
+		c.holds = holds{}
 		if err := c.readCursor(ctx); err != nil {
 			return err
 		}
@@ -230,6 +234,7 @@ func (c *replicator) copyFromSource(ctx context.Context) error {
 	defer src.close()
 	for compacted := false; ; {
 		id, replaced, err := src.compare(ctx, c.cursor)
+		c.holds = holds{older: id.Revision}
 		if err == nil && replaced {
 			err = c.markReplaced(ctx, id)
 		}
@@ -240,16 +245,18 @@ func (c *replicator) copyFromSource(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		// The sets c.skipped and c.retained exist only in memory. If they were not empty, the
-		// source must be listed again to rebuild them.
+		// The skipped, retained and held keys are known only in memory. If there were any, the
+		// source must be listed again to find them.
 		c.skipped, c.retained = map[string]skippedKey{}, map[string]bool{}
-		gaps := c.cursor.Skipped > 0 || !c.cursor.Replaced.IsZero()
+		gaps := c.cursor.Skipped > 0 || !c.cursor.Replaced.IsZero() || c.cursor.Held.Count > 0 || c.holdsUnknown()
 		relist := compacted || gaps || c.full || c.cursor.Relist || c.cursor.Leased != c.leased || c.cursor.Addresses != c.registry
 		if !relist {
 			relist, err = c.load(ctx, func(sdk.KV) {})
 		}
 		if relist {
 			err = c.relist(ctx, src, id, release)
+		} else if !c.registry {
+			c.holds.keys = map[string]hold{}
 		}
 		if err == nil {
 			err = c.follow(ctx, src)

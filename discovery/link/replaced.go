@@ -1,9 +1,12 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"math"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/internal/registry"
@@ -11,13 +14,23 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// errReleased ends a watch so that a new listing can apply the delayed deletes.
-var errReleased = errors.New("the delayed deletes may now be applied")
+// errReleased ends a watch so that a new listing can apply the delayed changes.
+var errReleased = errors.New("the delayed changes may now be applied")
 
 // markReplaced records in the cursor that the source was restored or replaced. It must run before
 // any key of the new source is replicated.
 func (c *replicator) markReplaced(ctx context.Context, id linkstate.Identity) error {
 	next := c.cursor
+	// A restore keeps the revisions of the backup's keys, so those above the replica's are newer. The
+	// revisions of an unrelated cluster say nothing.
+	copied := cmp.Or(next.Source.Revision, next.Held.After)
+	next.Held.After = id.Revision
+	if copied > 0 && sameLineage(id.History, next.Source.History) {
+		next.Held.After = min(copied, id.Revision)
+	}
+	if c.registry {
+		next.Held = linkstate.Held{}
+	}
 	id.Revision = 0
 	next.Source, next.Witness, next.Relist, next.Replaced = id, linkstate.Witness{}, true, time.Now()
 	c.log.Warn(next.Holding())
@@ -57,43 +70,62 @@ func (c *replicator) accept(ctx context.Context) error {
 	if err != nil {
 		return permanentf("cannot inspect the source for --accept-source: %w", err)
 	}
-	if !replaced && c.cursor.Replaced.IsZero() {
-		c.log.Warn("--accept-source has no effect, because no deletes are delayed; remove the flag, or a later restart may accept a source that has lost its data")
+	reported := !c.cursor.Replaced.IsZero() || c.cursor.Held.Count > 0
+	unreported := replaced
+	if replaced {
+		reported = strings.Contains(c.cursor.Error, errNotSuccessor.Error())
+	} else if !reported && !c.registry {
+		if unreported, err = c.load(ctx, func(sdk.KV) {}); err != nil {
+			return err
+		}
+	}
+	switch {
+	case reported:
+	case !unreported:
+		c.log.Warn("--accept-source has no effect, because this replica holds nothing; remove the flag")
+		return nil
+	case c.cursor.Accepting:
+		// The flag was probably left in a unit file, so nobody has seen what it would accept.
+		c.log.Warn("ignoring --accept-source, because the previous start had it too, and the differences " +
+			"from the source are new; see 'muster ctl dc list', and remove the flag")
 		return nil
 	}
 	value, err := json.Marshal(id)
 	if err != nil {
 		return err
 	}
-	c.log.Warn("accepting the restored or replaced source; remove --accept-source before the next start")
+	c.log.Warn("accepting the source's data; remove --accept-source before the next start")
 	_, err = c.cfg.Client.Txn(ctx, sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(c.cursorKey, ">", 0)}, Then: []sdk.Op{sdk.OpPut(c.acceptKey(), value)}})
 	if errors.Is(err, sdk.ErrNoSpace) {
 		c.log.Warn("cannot record --accept-source because the store is full, so it applies only to this replicator; stop the other replicators, or " + noSpaceRemedy)
-		c.unstored = &id
+		c.unstored, c.unstoredAt = &id, c.local.Revision
 		return nil
 	}
 	return err
 }
 
-// released reports whether there are delayed deletes that may now be applied. The id argument
-// identifies the current source cluster.
-func (c *replicator) released(ctx context.Context, id linkstate.Identity) (bool, error) {
-	if c.cursor.Replaced.IsZero() {
-		return false, nil
+// released returns the local revision up to which the delayed changes may now be applied, or 0. The
+// id argument identifies the current source cluster.
+func (c *replicator) released(ctx context.Context, id linkstate.Identity) (int64, error) {
+	switch {
+	case c.registry && c.cursor.Replaced.IsZero():
+		return 0, nil
+	case c.registry && time.Since(c.cursor.Replaced) >= linkstate.HoldDeletes:
+		return math.MaxInt64, nil
 	}
-	if c.registry && time.Since(c.cursor.Replaced) >= linkstate.HoldDeletes {
-		return true, nil
-	}
-	return c.accepted(ctx, id)
+	return c.acceptedAt(ctx, id)
 }
 
-// accepted reports whether an operator has approved the given cluster as the source of replication.
-func (c *replicator) accepted(ctx context.Context, id linkstate.Identity) (bool, error) {
+// acceptedAt returns the local revision at which an operator approved the given cluster as the
+// source of replication, or 0.
+func (c *replicator) acceptedAt(ctx context.Context, id linkstate.Identity) (int64, error) {
 	if c.unstored != nil && id.Continues(*c.unstored) {
-		return true, nil
+		return c.unstoredAt, nil
 	}
 	r, err := c.cfg.Client.Get(ctx, c.acceptKey())
-	kv, found := r.First()
 	var accepted linkstate.Identity
-	return found && json.Unmarshal(kv.Value, &accepted) == nil && id.Continues(accepted), err
+	if kv, found := r.First(); found && json.Unmarshal(kv.Value, &accepted) == nil && id.Continues(accepted) {
+		return kv.ModRevision, nil
+	}
+	return 0, err
 }

@@ -111,6 +111,10 @@ func (c *replicator) describeGaps(cursor *linkstate.Cursor) {
 			cursor.Outdated++
 		}
 	}
+	if !c.registry {
+		cursor.Outdated += len(c.holds.keys) // they include the retained keys
+		return
+	}
 	for key := range c.retained {
 		if strings.HasPrefix(key, c.counted) {
 			cursor.Outdated++

@@ -172,7 +172,7 @@ func (s *source) refuseCopies(ctx context.Context) error {
 
 // scan reads all keys under prefix at revision rev, or at the current revision if rev is 0. It
 // returns the revision that it read.
-func scan(ctx context.Context, c *sdk.Client, prefix string, rev int64, each func(sdk.KV) error) (int64, error) {
+func scan(ctx context.Context, c paging.Store, prefix string, rev int64, each func(sdk.KV) error) (int64, error) {
 	keys := paging.Range{
 		Start: prefix, End: sdk.PrefixEnd(prefix), Limit: pageKeys, Rev: &rev, Timeout: pageTime, Shrink: true,
 	}

@@ -21,8 +21,13 @@ import (
 // minWriteInterval is the minimum time between two transactions.
 const minWriteInterval = 10 * time.Millisecond
 
+// maxRaces is how often in a row a transaction yields to local writes. A busy local writer could
+// otherwise stop replication.
+const maxRaces = 5
+
 var (
 	errFenced   = errors.New("a write was refused: the lock was lost or the cursor was changed")
+	errRaced    = errors.New("the replica was written locally")
 	errTooMany  = errors.New("the source has too many instances")
 	errTooLarge = errors.New("the replica would be too large")
 )
@@ -31,6 +36,7 @@ var (
 type change struct {
 	value   []byte
 	deleted bool
+	rev     int64 // the source revision of a change from the watch
 }
 
 func (ch change) op(key string, opts ...sdk.Option) sdk.Op {
@@ -63,15 +69,18 @@ func (c *replicator) write(ctx context.Context, b batch, next linkstate.Cursor) 
 			delete(b, key)
 		}
 	}
-	keys := c.ordered(b)
+	keys := c.applyHolds(b, c.ordered(b))
 	used := c.usageAfter(b, keys)
 	for _, s := range c.skipped { // skipped values stay in memory, so they count towards MaxBytes
 		used.bytes += int64(len(s.value))
 	}
+	if c.checkLimits(used) != nil {
+		used = c.withoutLocalWrites(used)
+	}
 	if err := c.checkLimits(used); err != nil {
 		return err
 	}
-	for most := len(keys); ; {
+	for most, races := len(keys), 0; ; {
 		ops, cursor := c.limits.head(b, keys[:min(most, len(keys))]), c.cursor
 		if len(ops) == len(keys) {
 			used = c.usageAfter(b, keys)
@@ -79,17 +88,26 @@ func (c *replicator) write(ctx context.Context, b batch, next linkstate.Cursor) 
 			cursor.Count, cursor.Sum = used.count, new(used.sum)
 			c.describeGaps(&cursor)
 		}
-		switch results, err := c.commitResults(ctx, c.withPrev(ops, b, keys), cursor); {
+		var unwritten []sdk.Cmp
+		if races < maxRaces {
+			unwritten = c.unwritten(b, keys[:len(ops)])
+		}
+		switch results, err := c.commitResults(ctx, c.withPrev(ops, b, keys), cursor, unwritten...); {
+		case errors.Is(err, errRaced):
+			if err := c.holdLocalWrites(ctx); err != nil {
+				return err
+			}
+			keys, races = c.applyHolds(b, keys), races+1
 		case err == nil:
 			c.noteOverwritten(c.replacedEdits(b, results)...)
 			for _, key := range keys[:len(ops)] {
-				c.record(key, b[key])
+				c.record(key, b[key], c.cursorRev)
 			}
 			if keys = keys[len(ops):]; len(keys) == 0 {
 				c.logSkipped()
 				return nil
 			}
-			most = min(2*most, len(keys))
+			most, races = min(2*most, len(keys)), 0
 		case len(ops) > 1 && c.limits.width > 1 && containsError(err, rpctypes.ErrGRPCTooManyOps):
 			c.limits.width /= 2
 		case len(ops) > 1 && isTooLarge(err):
@@ -186,21 +204,30 @@ func (c *replicator) commit(ctx context.Context, ops []sdk.Op, cursor linkstate.
 	return err
 }
 
-// commitResults is like commit, but also returns the results of the transaction.
-func (c *replicator) commitResults(ctx context.Context, ops []sdk.Op, cursor linkstate.Cursor) ([]sdk.OpResult, error) {
+// commitResults is like commit, but also returns the results of the transaction. It returns errRaced
+// if one of the comparisons fails.
+func (c *replicator) commitResults(
+	ctx context.Context, ops []sdk.Op, cursor linkstate.Cursor, unwritten ...sdk.Cmp,
+) ([]sdk.OpResult, error) {
 	c.recordEndpoints(&cursor)
-	cursor.Overwritten, cursor.Written = c.overwritten, 0
+	c.describeHolds(&cursor)
+	cursor.Overwritten, cursor.Written, cursor.Accepting = c.overwritten, 0, c.cfg.AcceptSource
 	if len(ops) == 0 && !c.registry {
 		cursor.Written = c.writtenAt()
 	}
 	ops = append(c.nest(ops), sdk.OpPut(c.cursorKey, cursor.Encode()))
-	settled := cursor.Replaced.IsZero() && !cursor.Heard.Equal(c.cursor.Heard)
+	settled := cursor.Replaced.IsZero() && !cursor.Heard.Equal(c.cursor.Heard) &&
+		(cursor.Held.Count == 0 || c.holds.accepted != 0)
 	if settled {
 		// Delete the record of --accept-source, so that it does not also apply to a later
 		// replacement of the source.
 		ops = append(ops, sdk.OpDelete(c.acceptKey()))
 	}
-	r, err := c.transact(ctx, ops)
+	r, err := c.transact(ctx, ops, unwritten...)
+	if errors.Is(err, errFenced) && len(unwritten) > 0 {
+		_, err = c.transact(ctx, nil)
+		return nil, cmp.Or(err, errRaced)
+	}
 	if err == nil {
 		c.cursor, c.cursorRev = cursor, r.Header.Revision
 		if settled {
@@ -210,11 +237,12 @@ func (c *replicator) commitResults(ctx context.Context, ops []sdk.Op, cursor lin
 	return r.Results, err
 }
 
-// transact runs ops if the lock is held and the cursor is unchanged.
-func (c *replicator) transact(ctx context.Context, ops []sdk.Op) (sdk.TxnResult, error) {
+// transact runs ops if the lock is held, the cursor is unchanged, and the comparisons succeed.
+func (c *replicator) transact(ctx context.Context, ops []sdk.Op, also ...sdk.Cmp) (sdk.TxnResult, error) {
 	retry.Sleep(ctx, time.Until(c.nextWrite))
 	c.nextWrite = time.Now().Add(minWriteInterval)
-	r, err := c.cfg.Client.Txn(ctx, sdk.Txn{If: append(slices.Clone(c.guard), sdk.CmpMod(c.cursorKey, "=", c.cursorRev)), Then: ops})
+	guard := append(slices.Concat(c.guard, also), sdk.CmpMod(c.cursorKey, "=", c.cursorRev))
+	r, err := c.cfg.Client.Txn(ctx, sdk.Txn{If: guard, Then: ops})
 	if err == nil && !r.Succeeded {
 		err = errFenced
 	}

@@ -18,6 +18,7 @@ type linkMetrics struct {
 	read              func() []linkstate.Copy
 	age, count, held  *prometheus.Desc
 	problems, skipped *prometheus.Desc
+	heldKeys          *prometheus.Desc
 }
 
 // newLinkMetrics returns a collector that reads the link cursors from this member's local state on
@@ -42,6 +43,9 @@ func newLinkMetrics(ctx context.Context, client *sdk.Client, index *lazyCatalog)
 
 		problems: prometheus.NewDesc("muster_link_problems", "Number of problems with replication from another data centre; see 'muster ctl dc list' for details.", labels, nil),
 		skipped:  prometheus.NewDesc("muster_link_skipped_keys", "Number of keys from another data centre that were not replicated because this cluster rejected them.", labels, nil),
+		heldKeys: prometheus.NewDesc("muster_link_held_keys",
+			"Number of replicated keys that keep their local value because the source's data may be older.",
+			labels, nil),
 	}
 }
 
@@ -52,6 +56,7 @@ func (m linkMetrics) Describe(out chan<- *prometheus.Desc) {
 	out <- m.held
 	out <- m.problems
 	out <- m.skipped
+	out <- m.heldKeys
 }
 
 // Collect implements prometheus.Collector.
@@ -73,6 +78,7 @@ func (m linkMetrics) Collect(out chan<- prometheus.Metric) {
 		}
 		for desc, value := range map[*prometheus.Desc]float64{
 			m.age: age, m.count: float64(c.Count), m.held: held, m.problems: float64(problems), m.skipped: float64(c.Skipped),
+			m.heldKeys: float64(c.Held.Count),
 		} {
 			// Skip the metric if its label, which contains a key prefix, is not valid UTF-8.
 			if metric, err := prometheus.NewConstMetric(desc, prometheus.GaugeValue, value, c.DC, name); err == nil {

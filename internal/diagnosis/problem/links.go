@@ -43,7 +43,7 @@ func Link(c linkstate.Copy, now time.Time, services []string) (Finding, bool) {
 			severity = Critical
 		}
 		p.Remedy = phrase.New("remedy.link_stale", "dc", termescape.ShellWord(c.DC))
-	case c.Error != "" || c.Skipped > 0 || len(c.Warnings) > 0 || len(c.Overwritten.Keys) > 0:
+	case c.Error != "" || c.Skipped > 0 || len(c.Warnings) > 0 || len(c.Overwritten.Keys) > 0 || c.Held.Count > 0:
 		kind, p.Remedy = "problem.link_faulty", phrase.New("remedy.link_faulty")
 		p.Cause = phrase.New("cause.link_reports", "error", quote(strings.Join(reports, "; ")))
 	case c.Holding() != "":

@@ -58,15 +58,16 @@ type Cursor struct {
 
 	// Cursors that early releases stored lack the fields below.
 
-	// Sum is a checksum of the replica's contents, as the replicator wrote them. The checksum is
+	// Sum is a checksum of the replica's contents, as the replicator last knew them. It is
 	// too short to reveal any stored value.
 	Sum *uint16 `json:"sum,omitempty"`
 	// Skipped counts the keys that this cluster rejected. SkipReasons explains the first few.
 	Skipped     int      `json:"skipped,omitempty"`
 	SkipReasons []string `json:"skip_reasons,omitempty"`
 	// Outdated counts the replicated records that are known to differ from the source. There are
-	// two causes:
+	// three causes:
 	//
+	//   - The key is held.
 	//   - The record's deletion is being delayed.
 	//   - Writing the new value failed, and removing the old value failed too.
 	Outdated int `json:"outdated,omitempty"`
@@ -86,6 +87,10 @@ type Cursor struct {
 	Written int64 `json:"written,omitempty"`
 	// Overwritten names the local changes that the link has recently overwritten.
 	Overwritten Overwritten `json:"overwritten,omitzero"`
+	// Held describes the plain keys that do not follow the source.
+	Held Held `json:"held,omitzero"`
+	// Accepting is set if the active replicator was started with --accept-source.
+	Accepting bool `json:"accepting,omitempty"`
 }
 
 // A Witness describes one past change in the source cluster. If that change is missing from the

@@ -13,7 +13,7 @@ const (
 	StateStale   = "stale"   // not confirmed as current for StaleAfter
 	StateStuck   = "stuck"   // the replicator reports an error
 	StatePartial = "partial" // some keys could not be copied
-	// The replica still keeps records that the source has lacked since it was replaced.
+	// The replica has held keys, or records that the source has lacked since it was replaced.
 	StateHolding = "holding"
 	StateCurrent = "current"
 )
@@ -61,7 +61,7 @@ func (c Cursor) Problems() []string {
 	if more := c.Skipped - len(c.SkipReasons); more > 0 {
 		lines = append(lines, fmt.Sprintf("%d more keys could not be replicated: see the log of 'muster link'", more))
 	}
-	lines = append(lines, c.Overwritten.Problem(), c.Holding())
+	lines = append(lines, c.Held.Problem(), c.Overwritten.Problem(), c.Holding())
 	for _, warning := range c.Warnings {
 		// A fault of the credentials, "in the source cluster, FAULT", may also be what stops the link.
 		if _, fault, ok := strings.Cut(warning, " cluster, "); !ok || !strings.Contains(c.Error, fault) {

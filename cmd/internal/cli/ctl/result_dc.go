@@ -40,6 +40,7 @@ type linkLine struct {
 	SourceRev   int64    `json:"source_rev"`
 	Count       int      `json:"count"`
 	DeletesHeld bool     `json:"deletes_held"`
+	Held        int      `json:"held,omitempty"`
 	Error       string   `json:"error,omitempty"`
 	Skipped     int      `json:"skipped,omitempty"`
 	Problems    []string `json:"problems,omitempty"`
@@ -60,6 +61,7 @@ func newLinksResult(copies []linkstate.Copy, now time.Time) linksResult {
 		l := linkLine{
 			Name: c.DC, From: c.From, To: c.To, State: c.State(now), Age: int64(age.Seconds()), SourceRev: c.Source.Revision, Count: c.Count,
 			DeletesHeld: !c.Replaced.IsZero(), Error: c.Error, Skipped: c.Skipped, Problems: c.Problems(),
+			Held: c.Held.Count,
 		}
 		state, contents := l.State, phrase.Count(c.Count, "instance")
 		if c.To != "" {

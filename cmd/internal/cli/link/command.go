@@ -105,7 +105,8 @@ Run the link on two hosts: one replicates and the other is a standby. 'muster ct
 	f.StringArrayVar(&o.keys, "keys", nil, "also replicate a key prefix, in the form `FROM=TO`, where FROM is the prefix in the source cluster and TO is an unused local prefix; may be repeated")
 	f.BoolVar(&o.keysOnly, "keys-only", false, "replicate only the prefixes in --keys, not the service registry")
 	f.BoolVar(&o.shared.Leased, "leased", false, "with --keys, also replicate keys that have a lease; the replicated keys do not expire while the source cluster is unreachable")
-	f.BoolVar(&o.shared.AcceptSource, "accept-source", false, "apply the deletions that were postponed because the source cluster was restored or recreated; omit this flag on later starts")
+	f.BoolVar(&o.shared.AcceptSource, "accept-source", false,
+		"replace the held keys with the source's data, and apply postponed deletions; omit this flag on later starts")
 	f.IntVar(&o.shared.MaxCount, "max-count", link.DefaultMaxCount, "maximum number of service instances, or of keys per prefix, to replicate")
 	f.StringVar(&o.maxBytes, "max-bytes", fmt.Sprintf("%dMiB", link.DefaultMaxBytes>>20), "maximum `size` of the replicated registry or prefix")
 	logs.AddFlags(f)

@@ -206,6 +206,14 @@ groups:
           summary: "{{ $labels.job }} is postponing deletes from data centre {{ $labels.dc }} ({{ $labels.copy }})"
           description: "The remote cluster was restored or bootstrapped again. The replica keeps deleted keys until you run muster link with --accept-source."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterlinkdeletesheld
+      - alert: MusterLinkKeysHeld
+        expr: min by (job, dc, copy) (muster_link_held_keys) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} holds {{ $value }} keys of data centre {{ $labels.dc }} ({{ $labels.copy }})"
+          description: "These keys were written locally, or their source was restored. The link still replicates the others."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterlinkkeysheld
       - alert: MusterLinkKeysSkipped
         expr: min by (job, dc, copy) (muster_link_skipped_keys) > 0
         for: 5m

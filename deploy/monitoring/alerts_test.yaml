@@ -321,6 +321,15 @@ tests:
         exp_samples:
           - {labels: '{alertname="MusterHistoryUncompacted",instance="memory"}', value: 1}
           - {labels: '{alertname="MusterHistoryUncompacted",instance="quota"}', value: 1}
+  - name: MusterLinkKeysHeld
+    interval: 1m
+    input_series:
+      - {series: 'muster_link_held_keys{job="muster",instance="m1",dc="eu",copy="keys /eu/"}', values: 2x40}
+      - {series: 'muster_link_held_keys{job="muster",instance="m1",dc="ap",copy="keys /ap/"}', values: 0x40}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="MusterLinkKeysHeld"}', value: 1}]
   - name: MusterLinkKeysSkipped
     interval: 1m
     input_series:

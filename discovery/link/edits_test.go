@@ -8,19 +8,19 @@ import (
 	"github.com/musterhq/muster/internal/registry/linkstate"
 )
 
-func TestOverwrittenLocalChangesAreNamed(t *testing.T) {
-	const all = `["/eu/config/added" "/eu/config/changed" "/eu/config/deleted"]`
+func TestLocalWritesDuringAnOutageAreHeldAndDeletionsAreRepaired(t *testing.T) {
+	const deleted = `["/eu/config/deleted"]`
 	for name, c := range map[string]struct {
 		restarted, compacted, rebuilt bool
-		want                          string
+		held, want                    string
 	}{
-		"reconnected":                      {want: all},
-		"source rebuilt":                   {rebuilt: true, compacted: true, want: all},
-		"link restarted":                   {restarted: true, rebuilt: true, want: all},
-		"link restarted without a history": {restarted: true, compacted: true, want: all},
+		"reconnected":                      {held: "added changed", want: deleted},
+		"source rebuilt":                   {rebuilt: true, compacted: true, held: "added changed remote", want: deleted},
+		"link restarted":                   {restarted: true, rebuilt: true, held: "added changed remote", want: deleted},
+		"link restarted without a history": {restarted: true, compacted: true, held: "added changed", want: deleted},
 		// Nothing tells a local deletion from a key that only the new source has.
 		"nothing to compare with": {
-			restarted: true, compacted: true, rebuilt: true, want: `["/eu/config/added" "/eu/config/changed"]`,
+			restarted: true, compacted: true, rebuilt: true, held: "added changed remote", want: "[]",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -54,7 +54,11 @@ func TestOverwrittenLocalChangesAreNamed(t *testing.T) {
 				eu.put("/config/agreed", "both")
 				eu.heal()
 				pass(20 * time.Second)
-				equal(t, us.under("/eu/config/changed"), "map[:eu]")
+				remote := "new"
+				if c.rebuilt { // nothing shows that an unrelated cluster's value is newer
+					remote = "eu"
+				}
+				us.holds("map[added:us agreed:both changed:us deleted:eu remote:"+remote+"]", c.held)
 				equal(t, us.cursor().Overwritten.Keys, c.want)
 				contains(t, us.cursor().Problems(), `"/eu/config/changed"`)
 			})
@@ -62,7 +66,7 @@ func TestOverwrittenLocalChangesAreNamed(t *testing.T) {
 	}
 }
 
-func TestLocalChangesAreNamedWhileTheLinkIsConnected(t *testing.T) {
+func TestLocalWritesThatRaceWithTheSourceAreNamed(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		stop := us.link(eu, config)
@@ -76,7 +80,7 @@ func TestLocalChangesAreNamedWhileTheLinkIsConnected(t *testing.T) {
 		us.put("/eu/config/a", "us")
 		us.put("/eu/config/b", "us")
 		eu.put("/config/a", "3")
-		pass(time.Second)
+		pass(minWriteInterval)
 		eu.del("/config/")
 		pass(time.Second)
 		stop()
@@ -101,7 +105,8 @@ func TestRestartedLinkNamesChangesFromBeforeItsLastWrite(t *testing.T) {
 		eu.put("/config/remote", "new")
 		eu.del("/config/removed")
 		us.link(eu, config)
-		equal(t, us.cursor().Overwritten.Keys, `["/eu/config/added" "/eu/config/changed"]`)
+		equal(t, us.cursor().Overwritten.Keys, `["/eu/config/changed"]`)
+		us.holds("map[added:us changed:new other:eu remote:new]", "added")
 	})
 }
 

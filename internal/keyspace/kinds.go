@@ -219,7 +219,7 @@ var Kinds = [...]Kind{
 	},
 	{
 		Prefix: Links, Path: "DC/…/accept", Writer: "operators",
-		Contents: "An operator's acceptance of a source cluster that has been replaced.",
+		Contents: "An operator's acceptance of the source cluster's data.",
 		Host:     HostNever,
 	},
 	{

@@ -8,7 +8,7 @@ start_datacentre() {
   member=$!
   eventually muster ctl dc name "$host"
 }
-start_link() { muster link us --endpoints 10.0.2.1:2379 --from 10.0.1.1:2379 --keys /config/=/config/ >> "$work/link.log" 2>&1 & link=$!; }
+start_link() { muster link us --endpoints 10.0.2.1:2379 --from 10.0.1.1:2379 --keys /config/=/config/ >> "$work/link.log" 2>&1 & }
 
 on eu start_datacentre 10.0.2.1 2
 on us start_datacentre 10.0.1.1 1
@@ -23,18 +23,17 @@ kill -9 $member
 wait $member
 on us rm -r data
 #: retry dc list
-#: before -o before.keys
-kill $link
-wait $link
-#: before -o after.keys
+#: before grep -o
 on us muster ctl snapshot restore backup.db --data-dir data --name us --initial-advertise-peer-urls http://127.0.0.1:2380
 on us start_datacentre 10.0.1.1 1
+#: retry grep -o
 #: background muster link us
 #: retry dc list
 #: before put /config/primary us
 #: retry get /config/primary
 #: after get /config/primary
 on eu muster ctl put /config/limit 30
-on us muster ctl put /config/limit 40
-expect 'local changes to "/config/limit"' 'on eu muster ctl dc list'
-expect 'local changes to .*/config/limit' 'on eu muster ctl doctor'
+expect 'holds "/config/limit"' 'on eu muster ctl dc list'
+expect 'holds .*/config/limit' 'on eu muster ctl doctor'
+on eu muster ctl del /config/limit
+expect '^20.$' 'on eu muster ctl get /config/limit --print-value-only'

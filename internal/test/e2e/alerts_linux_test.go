@@ -201,6 +201,17 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 			"--from="+eu.Members[0].Client, "--keys=from/=to/")
 		return []string{"MusterLinkKeysSkipped"}
 	},
+	"a local write to a linked key": func(t *testing.T, watch func(...*Member)) []string {
+		us, eu := startStableCluster(t, 1), startStableCluster(t, 1)
+		watch(us.Members...)
+		own := "--endpoints=" + us.Members[0].Client
+		runProgram(t, nil, "", muster, "ctl", own, "dc", "name", "us")
+		link := start(t, program.NewOutput(), t.TempDir(), nil, muster, "link", "eu", own, "--data-dir=link",
+			"--from="+eu.Members[0].Client, "--keys-only", "--keys=from/=to/")
+		link.Await(t, time.Minute, "loaded all keys from the source")
+		put(t, connect(t, us.Endpoints()...), "to/primary", "us")
+		return []string{"MusterLinkKeysHeld"}
+	},
 	"an agent without its cluster": func(t *testing.T, watch func(...*Member)) []string {
 		c, addr := startStableCluster(t, 1), freePort(t)
 		start(t, program.NewOutput(), t.TempDir(), nil, muster, "agent", "--endpoints="+c.Members[0].Client,

@@ -52,7 +52,11 @@ func (s *secureSite) recordKeyLink() {
 	link := s.startKeyLink()
 	s.copyValue("1")
 
+	// The cursor names a key that both clusters have changed in an unknown order.
+	s.stop(link)
 	put(s.T, connect(s.T, plainMember), "/eu/a", "local")
+	put(s.T, connect(s.T, sourceMember), "/config/a", "2")
+	link = s.startKeyLink()
 	s.copyValue("2")
 	cluster.Eventually(s.T, time.Minute, time.Second, "the cursor names the key", s.hasOverwriteInCursor)
 	link.Kill()

@@ -87,6 +87,7 @@ func runFaults(t *testing.T) [2][]time.Duration {
 	for _, s := range []*site{eu, ap} {
 		s.write(append(registration("web", 1, s.wan), sdk.OpPut("/config/precious", nil)))
 	}
+	eu.write([]sdk.Op{sdk.OpPut("/config/limit", []byte("old")), sdk.OpPut("/config/primary", []byte("eu"))})
 	us.ctl("service set web --failover eu,ap")
 	us.answers("web.svc", eu.wan)
 	// the test compares these two sites, so give them the same read load
@@ -100,6 +101,16 @@ func runFaults(t *testing.T) [2][]time.Duration {
 		})
 	}
 	eu.ctl("snapshot save eu.db")
+	eu.ctl("put /config/limit new")
+	us.has("/eu/config/limit", "new")
+
+	t.Log("checking that local writes are held, here and through all of the following faults")
+	us.write([]sdk.Op{sdk.OpPut("/eu/config/primary", []byte("us")), sdk.OpPut("/eu/config/local", []byte("us"))})
+	w.eventually("dc list names the held keys", func() bool {
+		return strings.Contains(us.ctl("dc list"), `holds "/eu/config/local", "/eu/config/primary"`)
+	})
+	us.ctl("doctor | grep /eu/config/primary")
+	w.sh("curl -s %s:2379/metrics | grep '^muster_link_held_keys.* 2$'", us.near)
 
 	t.Log("trap: two copiers")
 	standby := us.link(eu, "")
@@ -142,6 +153,15 @@ func runFaults(t *testing.T) [2][]time.Duration {
 	us.answers("new.svc.ap.dc", "192.0.2.1")
 	us.answers("web.svc.ap.dc", ap.wan)
 	us.ctl("get /ap/config/precious | grep precious")
+	eu.ctl("put /config/restored yes")
+	us.has("/eu/config/restored", "yes")
+	for key, want := range map[string]string{"limit": "new", "primary": "us", "local": "us"} {
+		if got := us.under("/eu/config/")[key]; got != want {
+			t.Errorf("the held key %s: got %q, want %q", key, got, want)
+		}
+	}
+	eu.ctl("put /config/primary newest")
+	us.has("/eu/config/primary", "newest")
 
 	calm()
 	busy.Wait()
@@ -167,6 +187,11 @@ func (s *site) link(from *site, flags string) *cluster.Daemon {
 func (s *site) answers(name, want string) time.Duration {
 	s.Helper()
 	return s.eventually(s.name+" answers "+name+" with "+want, func() bool { return strings.Contains(s.dig(name), want) })
+}
+
+func (s *site) has(key, want string) {
+	s.Helper()
+	s.eventually(s.name+" has "+key+" = "+want, func() bool { return s.under(key)[""] == want })
 }
 
 func (s *site) cursor(from *site) linkstate.Cursor {

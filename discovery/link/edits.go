@@ -143,7 +143,7 @@ func (c *replicator) replacedEdits(b batch, results []sdk.OpResult) (keys []stri
 func (c *replicator) noteOverwritten(keys ...string) {
 	slices.Sort(keys)
 	for _, key := range keys {
-		c.log.Warn("overwriting a local deletion, or a local write to a key that the source has changed too", "key", key)
+		c.log.Warn("overwriting a local deletion, or a key that both clusters have changed", "key", key)
 	}
 	c.overwritten = c.overwritten.Add(time.Now(), keys...)
 }

@@ -9,18 +9,18 @@ import (
 )
 
 func TestLocalWritesDuringAnOutageAreHeldAndDeletionsAreRepaired(t *testing.T) {
-	const deleted = `["/eu/config/deleted"]`
+	const all, deleted = "added changed remote", `["/eu/config/deleted"]`
 	for name, c := range map[string]struct {
 		restarted, compacted, rebuilt bool
 		held, want                    string
 	}{
 		"reconnected":                      {held: "added changed", want: deleted},
-		"source rebuilt":                   {rebuilt: true, compacted: true, held: "added changed remote", want: deleted},
-		"link restarted":                   {restarted: true, rebuilt: true, held: "added changed remote", want: deleted},
+		"source rebuilt":                   {rebuilt: true, compacted: true, held: all, want: deleted},
+		"link restarted":                   {restarted: true, rebuilt: true, held: all, want: deleted},
 		"link restarted without a history": {restarted: true, compacted: true, held: "added changed", want: deleted},
 		// Nothing tells a local deletion from a key that only the new source has.
 		"nothing to compare with": {
-			restarted: true, compacted: true, rebuilt: true, held: "added changed remote", want: "[]",
+			restarted: true, compacted: true, rebuilt: true, held: all, want: "[]",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -54,7 +54,8 @@ func (c *replicator) applyHolds(b batch, keys []string) (remaining []string) {
 		if !held || c.retained[key] { // the source has deleted a retained key after this change
 			return false
 		}
-		if h.source = entryOf(key, b[key]); !h.late || b[key].rev > c.holds.older || h.source == c.held.entries[key] {
+		h.source = entryOf(key, b[key])
+		if !h.late || b[key].rev > c.holds.older || h.source == c.held.entries[key] {
 			c.unhold(key)
 			return false
 		}
@@ -135,7 +136,8 @@ func (c *replicator) holdLocalWrites(ctx context.Context) error {
 		}
 
 		c.record(kv.Key, change{value: kv.Value}, kv.ModRevision)
-		if h.late = true; h.source == c.held.entries[kv.Key] {
+		h.late = true
+		if h.source == c.held.entries[kv.Key] {
 			c.unhold(kv.Key)
 		} else {
 			c.hold(kv.Key, h)

@@ -72,7 +72,7 @@ type Method struct {
 	Shape         Shape
 	// Learner is set if the method may be called on a learner, which is a non-voting member whose
 	// data may be arbitrarily stale. The handler of Range further restricts learners to
-	// serializable reads.
+	// serializable reads, unless the request has musterpb.LearnerReadKey.
 	Learner bool
 }
 

@@ -8,9 +8,11 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/protocol/removal"
 )
 
@@ -131,7 +133,7 @@ func (r *rangeRequest) check() error {
 // serializable, it first waits for a read barrier. It fails if the caller may not read the range.
 func (k *kvServer) viewForRange(ctx context.Context, r *rangeRequest) (*machine.View, error) {
 	if !r.serializable {
-		if k.node.IsLearner() {
+		if k.node.IsLearner() && len(metadata.ValueFromIncomingContext(ctx, musterpb.LearnerReadKey)) == 0 {
 			return nil, rpctypes.ErrGRPCNotSupportedForLearner
 		}
 		if err := k.node.ReadBarrier(ctx); err != nil {

@@ -72,7 +72,7 @@ func TestRestartedSurvivorAnswersFromItsOwnData(t *testing.T) {
 		if got := c.Ctl(t, own, "get", "k", "--consistency=s", "--print-value-only"); got != "v\n" {
 			t.Errorf("a serializable read returns %q", got)
 		}
-		c.Ctl(t, own, "snapshot", "save", filepath.Join(t.TempDir(), "snapshot.db"))
+		c.Ctl(t, own, "snapshot", "save", "--without-quorum", filepath.Join(t.TempDir(), "snapshot.db"))
 		for _, user := range []string{"anne:secret", token} {
 			for _, r := range []struct{ method, path, body, want string }{
 				{"GET", "/v1/services/web", "", "10.0.0.7"},

@@ -20,13 +20,16 @@ func TestSnapshotSaveChoosesOneOfAProfilesMembers(t *testing.T) {
 		t.Errorf("with two explicit endpoints: %+v", r)
 	}
 
-	// Stop the member that the profile lists first. A backup needs no quorum.
+	c.Ctl(t, "snapshot", "save", file)
+
+	// Stop the member that the profile lists first.
 	first := must[*profile.Profile](t)(profile.Open(c.Profile("default"))).Endpoints()[0]
 	for _, m := range c.Members {
 		if m.URL(m.Client) == first {
 			m.Kill()
 		}
 	}
-	c.Ctl(t, "snapshot", "save", file)
+	wantText(t, c.TryCtl(t, "snapshot", "save", file).stderr, "no snapshot was saved", "--without-quorum")
+	c.Ctl(t, "snapshot", "save", "--without-quorum", file)
 	c.Ctl(t, "snapshot", "status", file)
 }

@@ -193,7 +193,7 @@ func TestUnsyncedSnapshotIsNotRenamed(t *testing.T) {
 				return broken
 			}
 			return nil
-		}), "/backups/s.db", recv)
+		}), "/backups/s.db", 0, recv)
 		if names, _ := disk.ReadDir("/backups"); !errors.Is(err, broken) || len(names) != 0 {
 			t.Errorf("with a failing %v: got error %v and files %v", kind, err, names)
 		}

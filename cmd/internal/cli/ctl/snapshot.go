@@ -34,12 +34,17 @@ func snapshotCommand(g *globals) *cobra.Command {
 }
 
 func snapshotSaveCommand(g *globals) *cobra.Command {
-	return &cobra.Command{
+	var withoutQuorum bool
+	cmd := &cobra.Command{
 		Use:   "save <filename>",
 		Short: "Save a snapshot of one member to a file",
 		Long: `Save a snapshot of one member to a file that muster, etcd and etcdutl can restore. The file gets its
 final name only after it is complete, verified and synced to disk. If --command-timeout is given, it
 limits the whole transfer.
+
+A quorum must confirm that the member, which may be a learner, has every acknowledged write.
+Otherwise the command fails, and leaves an existing file as it is. --without-quorum saves whatever
+data the member has, as the command always does under the name etcdctl.
 
 With authentication enabled, the user needs the root role or the role muster-backup, which
 'muster backup create-role' creates.
@@ -52,35 +57,32 @@ With -w json, it prints the file's name, the member's endpoint and its version a
 			if err != nil {
 				return err
 			}
-			if len(endpoints) > 1 && g.profileEndpoints {
-				newest, err := v.mostAdvancedEndpoint(ctx, client, endpoints)
-				if err != nil {
-					return err
-				}
-				endpoints = []string{newest}
-			}
-			if len(endpoints) != 1 {
+			if len(endpoints) != 1 && !g.profileEndpoints {
 				return &failure{
 					code: exitInterrupted, text: fmt.Sprintf("snapshot must be requested to one selected node, not multiple %v", endpoints),
 					hint: "specify exactly one member with --endpoints",
 				}
 			}
-			conn, err := client.ConnTo(endpoints[0])
-			if err != nil {
-				return err
-			}
 			ctx, stop := v.interruptible(ctx)
 			defer stop()
-			if g.flags.Changed("command-timeout") {
-				var cancel context.CancelFunc
-				ctx, cancel = context.WithTimeout(ctx, g.commandTimeout)
-				defer cancel()
-			}
-			progress := terminal.NewProgress(v.err, terminal.Is(v.err), snapshotReportInterval)
-			version, err := fetchSnapshot(ctx, pb.NewMaintenanceClient(conn), args[0], progress)
-			progress.Clear()
+
+			needsQuorum := !withoutQuorum && v.cmd.Root().Name() != "etcdctl"
+			endpoint, version := endpoints[0], ""
+			var choiceErr error
+			err = v.untilConfirmed(ctx, func() (err error) {
+				if len(endpoints) > 1 {
+					if endpoint, choiceErr = v.mostAdvancedEndpoint(ctx, client, endpoints); choiceErr != nil {
+						return choiceErr
+					}
+				}
+				version, err = v.fetchSnapshot(ctx, client, endpoint, args[0], needsQuorum)
+				return err
+			})
 			if cause := context.Cause(ctx); err != nil && errors.As(cause, new(signaled)) {
 				return cause
+			}
+			if choiceErr != nil {
+				return choiceErr
 			}
 			if errors.Is(err, sdk.ErrPermissionDenied) {
 				return &failure{code: exitInterrupted, cause: err, text: message(err), hint: adviceBackupRole}
@@ -92,9 +94,13 @@ With -w json, it prints the file's name, the member's endpoint and its version a
 			if version != "" {
 				text += fmt.Sprintf("Server version %s\n", version)
 			}
-			return v.printText(text, map[string]string{"file": args[0], "endpoint": endpoints[0], "server_version": version})
+			saved := map[string]string{"file": args[0], "endpoint": endpoint, "server_version": version}
+			return v.printText(text, saved)
 		}),
 	}
+	cmd.Flags().BoolVar(&withoutQuorum, "without-quorum", false,
+		"save the member's data even if no quorum confirms it, to rescue it; it may lack recent writes")
+	return cmd
 }
 
 const adviceBackupRole = "a snapshot requires the root role, or the role " + auth.BackupRole + " with permission to read every key; " +
@@ -102,13 +108,13 @@ const adviceBackupRole = "a snapshot requires the root role, or the role " + aut
 	"or enroll with a token from 'muster ctl token create --for backup'"
 
 // mostAdvancedEndpoint returns the endpoint of the reachable member with the highest applied index.
-// A member that is cut off from the others would otherwise yield old backups without any error.
+// Among equals it prefers one that has a leader.
 func (v *invocation) mostAdvancedEndpoint(ctx context.Context, client *sdk.Client, endpoints []string) (string, error) {
 	statuses, errs := make([]*pb.StatusResponse, len(endpoints)), make([]error, len(endpoints))
 	inParallel(endpoints, func(i int, e string) { statuses[i], errs[i] = v.status(ctx, client, e) })
 	best := 0
 	for i := range endpoints {
-		if errs[i] == nil && (errs[best] != nil || statuses[i].GetRaftAppliedIndex() > statuses[best].GetRaftAppliedIndex()) {
+		if errs[i] == nil && (errs[best] != nil || isAhead(statuses[i], statuses[best])) {
 			best = i
 		}
 	}
@@ -128,14 +134,45 @@ func (v *invocation) mostAdvancedEndpoint(ctx context.Context, client *sdk.Clien
 	return endpoints[best], errs[best]
 }
 
-func fetchSnapshot(ctx context.Context, c pb.MaintenanceClient, name string, progress *terminal.Progress) (version string, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stream, err := c.Snapshot(ctx, &pb.SnapshotRequest{})
+func isAhead(a, b *pb.StatusResponse) bool {
+	if a.GetRaftAppliedIndex() == b.GetRaftAppliedIndex() {
+		return a.GetLeader() != 0 && b.GetLeader() == 0
+	}
+	return a.GetRaftAppliedIndex() > b.GetRaftAppliedIndex()
+}
+
+// fetchSnapshot saves a snapshot of the member at endpoint, and returns that member's version.
+func (v *invocation) fetchSnapshot(
+	ctx context.Context, client *sdk.Client, endpoint, name string, needsQuorum bool,
+) (version string, err error) {
+	conn, err := client.ConnTo(endpoint)
 	if err != nil {
 		return "", err
 	}
-	return saveSnapshot(vfs.OS(), name, trackSnapshot(progress, name, stream.Recv))
+	var confirmed int64
+	if needsQuorum {
+		if confirmed, err = v.confirmedRevision(ctx, client, endpoint); err != nil {
+			return "", err
+		}
+		ctx = requireLeader(ctx)
+	}
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if v.g.flags.Changed("command-timeout") {
+		ctx, cancel = context.WithTimeout(ctx, v.g.commandTimeout)
+		defer cancel()
+	}
+	progress := terminal.NewProgress(v.err, terminal.Is(v.err), snapshotReportInterval)
+	defer progress.Clear()
+	stream, err := pb.NewMaintenanceClient(conn).Snapshot(ctx, &pb.SnapshotRequest{})
+	if err == nil {
+		version, err = saveSnapshot(vfs.OS(), name, confirmed, trackSnapshot(progress, name, stream.Recv))
+	}
+	if needsQuorum && errors.Is(err, sdk.ErrNoLeader) {
+		err = unconfirmedError{err}
+	}
+	return version, err
 }
 
 // snapshotReportInterval is the time between progress reports, except on a terminal.
@@ -154,10 +191,15 @@ func trackSnapshot(progress *terminal.Progress, name string, recv func() (*pb.Sn
 	}
 }
 
-// saveSnapshot writes the snapshot to a temporary file and renames it to name once it is verified.
-func saveSnapshot(fs vfs.FS, name string, recv func() (*pb.SnapshotResponse, error)) (version string, err error) {
+// saveSnapshot writes the snapshot to a temporary file. It renames that to name once it is verified, and
+// has reached the confirmed revision.
+func saveSnapshot(
+	fs vfs.FS, name string, confirmed int64, recv func() (*pb.SnapshotResponse, error),
+) (version string, err error) {
 	var recvErr error
-	err = atomicfile.Write(name, atomicfile.Options{FS: fs, Temp: name + ".part"}, func(w io.Writer) error {
+	opts := atomicfile.Options{FS: fs, Temp: name + ".part"}
+	opts.BeforeRename = func() error { return checkRevision(fs, opts.Temp, confirmed) }
+	err = atomicfile.Write(name, opts, func(w io.Writer) error {
 		version, recvErr = receiveSnapshot(recv, w)
 		return recvErr
 	})

@@ -32,7 +32,7 @@ const (
 	oldQuorumGone = 10 * time.Second
 )
 
-// AwaitsOldCluster starts the startup status of a restored member whose old cluster has a quorum.
+// AwaitsOldCluster starts the startup status of a restored member that has seen its old cluster.
 // Clients match the text, so it must not change.
 const AwaitsOldCluster = "it was restored, and waits for its old cluster at "
 
@@ -59,10 +59,14 @@ func (s *callerSet) take() []transport.Caller {
 	return slices.Collect(maps.Values(s.set))
 }
 
-// checkOldCluster waits while a restored member's old cluster has a quorum. It returns ErrOldData if a
+// checkOldCluster blocks a restored member whose old cluster has a quorum. It returns ErrOldData if a
 // member that could serve alone has an outdated copy of its cluster's data.
 func (n *Node) checkOldCluster(ctx context.Context) error {
 	if err := n.checkOutdatedMark(); err != nil {
+		return err
+	}
+	mark, err := n.readOldClusterMark()
+	if err != nil {
 		return err
 	}
 	mayBeReverted := n.onlyVoter && !n.IsNewLoneCluster()
@@ -77,6 +81,9 @@ func (n *Node) checkOldCluster(ctx context.Context) error {
 		info, _ = n.Info() // fails only while raft runs
 	}
 	defer transport.NoteCallers(ctx, port, info, callers.add)()
+	if mark != "" && mark != markReplaces {
+		return n.stayBlocked(ctx, mark, "had a quorum at an earlier start")
+	}
 	listen := callerTime
 	if !slices.ContainsFunc(n.cfg.PeerListeners, isReachable) {
 		listen = bootstrap.GracePeriod
@@ -87,7 +94,7 @@ func (n *Node) checkOldCluster(ctx context.Context) error {
 	}
 
 	if n.restored {
-		return n.awaitOldQuorum(ctx, callers)
+		return n.awaitOldQuorum(ctx, callers, mark == markReplaces)
 	}
 	return n.checkReverted(ctx, callers.take())
 }
@@ -108,8 +115,9 @@ func (c *Config) describeMembers(ctx context.Context, urls []string) []join.Info
 	return join.WithMembers(infos)
 }
 
-// awaitOldQuorum returns once no other cluster that has dialed this member has a quorum.
-func (n *Node) awaitOldQuorum(ctx context.Context, callers *callerSet) error {
+// awaitOldQuorum returns once no other cluster that has dialed this member has a quorum. If one
+// has, the member stays blocked, unless it replaces that cluster.
+func (n *Node) awaitOldQuorum(ctx context.Context, callers *callerSet, replaces bool) error {
 	var urls []string
 	var seen, logged time.Time
 	for {
@@ -120,6 +128,9 @@ func (n *Node) awaitOldQuorum(ctx context.Context, callers *callerSet) error {
 			urls = transport.MergeURLs(urls, c.URLs)
 		}
 		if hasQuorum(recent, n.cfg.describeMembers(ctx, urls), n.Member.ClusterID, n.onlyVoter) {
+			if !replaces {
+				return n.block(ctx, urls)
+			}
 			seen = time.Now()
 		}
 		if time.Since(seen) > oldQuorumGone {
@@ -138,14 +149,9 @@ func (n *Node) awaitOldQuorum(ctx context.Context, callers *callerSet) error {
 
 func (n *Node) reportOldQuorum(urls []string) {
 	at := strings.Join(urls, ",")
-	n.cfg.WaitsFor(AwaitsOldCluster + at + " to stop; " +
-		"unless it is meant to replace that cluster, stop it and see " + Runbook)
-	n.cfg.Logger.Error("this member was restored or recovered, but its old cluster still has a quorum; "+
-		"not serving, because clients would write to two clusters",
-		"old-members", at,
-		"if-they-have-the-current-data", "stop this member, "+n.cfg.replacement(),
-		"to-replace-their-data", "stop all old members; this member starts as soon as they lack a quorum for 10 s",
-		"to-run-both", "start this member with --ignore-old-cluster", "see", Runbook)
+	n.cfg.WaitsFor(AwaitsOldCluster + at + " to stop")
+	n.cfg.Logger.Warn("this member replaces a cluster that still has a quorum, and starts once that has stopped",
+		"old-members", at)
 }
 
 // hasQuorum reports whether a majority of some cluster's voters have called or answered. Answers from the

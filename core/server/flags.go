@@ -73,8 +73,11 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) *Flags {
 	fs.BoolVar(&c.EnableV2, "enable-v2", c.EnableV2, "serve etcd's v2 API under /v2/ on the client port")
 	fs.BoolVar(&c.MemoryLock, "memory-mlock", c.MemoryLock, "lock the process in memory to prevent swapping (requires CAP_IPC_LOCK and unlimited locked memory)")
 	fs.BoolVar(&c.IgnoreOldCluster, "ignore-old-cluster", c.IgnoreOldCluster,
-		"serve restored or reverted data even while the old cluster runs, so that clients may write to both")
-	fs.BoolVar(&c.ForceNewCluster, "force-new-cluster", c.ForceNewCluster, "drop all other members and start a new cluster from this member's data, like 'muster ctl cluster recover'; remove the flag afterwards; it is not applied again while before-recovery.db is in the data directory")
+		"serve restored or reverted data although the old cluster has been seen running; "+
+			"stop that cluster first, or clients may write to both")
+	fs.BoolVar(&c.ForceNewCluster, "force-new-cluster", c.ForceNewCluster,
+		"drop all other members and start a new cluster from this member's data, like 'muster ctl cluster recover'; "+
+			"it acts once, until the member starts without it")
 	fs.Uint8Var(&c.MaxFeatureLevel, "max-feature-level", c.MaxFeatureLevel, "keep the cluster's feature `level` from rising above this, so that an upgrade can be taken back; "+
 		"set it on all members, and remove it to finish the upgrade (at least 5, or 0 for no limit)")
 	fs.BoolVar(&c.UnsafeNoFsync, "unsafe-no-fsync", c.UnsafeNoFsync, "acknowledge writes before they reach the disk; can lose data, so use it only in tests")

@@ -151,6 +151,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	if s.node, err = s.cfg.OpenNode(ctx, nc); err != nil {
 		return nil, err
 	}
+	s.cfg.rearmForceNewCluster()
 	if n, ok := s.node.(*node.Node); ok {
 		s.clock.node.Store(n)
 	}

@@ -20,6 +20,12 @@ const (
 	Restoring = "restoring"
 	// BeforeRecovery is a snapshot of the directory's state before a recovery.
 	BeforeRecovery = "before-recovery.db"
+	// EarlierRecovery is followed by a number and ".db": a BeforeRecovery that a later recovery has kept.
+	EarlierRecovery = "before-recovery-"
+	// Forced records whether --force-new-cluster has acted; see package recovery.
+	Forced = "force-new-cluster"
+	// OldCluster records that a restored member has seen its old cluster with a quorum, or replaces it.
+	OldCluster = "old-cluster"
 
 	// Bootstrap is a marker file that exists if the member bootstrapped a single-member cluster. If
 	// the file is not empty, the bootstrap was a mistake, and the text says which other cluster the
@@ -62,6 +68,8 @@ var rules = map[string]Rule{
 	OldKeyring:     {Keep, Keep},
 	Restoring:      {Keep, Keep},   // until all else is done
 	BeforeRecovery: {Keep, Refuse}, // it may be the only copy of a cluster's data
+	Forced:         {Keep, Keep},   // the flag may still be set
+	OldCluster:     {Keep, Remove}, // a recovery does not stop the old cluster
 	Log:            {Empty, Empty},
 	Checkpoints:    {Empty, Empty},
 	Bootstrap:      {Remove, Remove}, // the member would stop when an old member connected
@@ -79,6 +87,9 @@ var rules = map[string]Rule{
 func RuleFor(name string) (r Rule, known bool) {
 	if strings.HasPrefix(name, OldKeyring) {
 		name = OldKeyring
+	}
+	if strings.HasPrefix(name, EarlierRecovery) {
+		name = BeforeRecovery
 	}
 	if r, ok := rules[name]; ok {
 		return r, true

@@ -181,6 +181,12 @@ func save(fs vfs.FS, dir string, s Survivor, v *machine.View) error {
 	if datadir.Recovering(fs, dir) {
 		return fs.SyncDir(dir) // the interrupted recovery may not have done so
 	}
+	if err := recordSaving(fs, dir); err != nil {
+		return err
+	}
+	if err := keepEarlier(fs, dir); err != nil {
+		return err
+	}
 	write := func(w io.Writer) error { return snapshot.Write(w, v) }
 	if err := atomicfile.Write(filepath.Join(dir, datadir.BeforeRecovery), atomicfile.Options{FS: fs}, write); err != nil {
 		return fmt.Errorf("cannot save a snapshot of %s before recovery: %w", dir, err)

@@ -155,7 +155,7 @@ func TestARevertedFirstMemberLosesNoWrite(t *testing.T) {
 	})
 }
 
-func TestARestoredMemberWaitsForItsOldQuorumOnlyUntilItHasServed(t *testing.T) {
+func TestARestoredMemberThatHasSeenItsOldQuorumStaysBlockedUntilItIsReleased(t *testing.T) {
 	t.Parallel()
 	testcluster.WithProduction(t, func(p *testcluster.Production) {
 		p.Ctl("snapshot", "save", "/mnt/backup.db")
@@ -164,10 +164,20 @@ func TestARestoredMemberWaitsForItsOldQuorumOnlyUntilItHasServed(t *testing.T) {
 		restoreAlone(m1)
 		launchUntil(t, m1, blocked)
 		m2.Kill()
+		m1.Kill()
+		flag := launchUntil(t, m1, "had a quorum at an earlier start.* once with (--[a-z-]+)")[1]
+		m1.Kill()
+		m1.Run("muster ctl cluster recover --rescue --data-dir " + dataDir)
+		m1.Launch()
+		laptop.Await("(muster ctl --endpoints " + m1.URL() + " get k 2>&1 || true) | grep -e " + flag)
+		m1.Kill()
+		m1.Configure("MUSTER_IGNORE_OLD_CLUSTER=true")
 		m1.Start()
 
+		// It has served, so it no longer needs the flag.
 		m2.Start()
 		m1.Stop()
+		m1.Configure("MUSTER_IGNORE_OLD_CLUSTER=false")
 		m1.Start()
 		ctl := "muster ctl --endpoints " + m1.URL()
 		laptop.Await(ctl + " doctor | grep 'has other data'")

@@ -1,9 +1,13 @@
 package e2e
 
 import (
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/core/node"
+	"github.com/musterhq/muster/internal/files/vfs"
 )
 
 // Two of three members are lost under load. The survivor was the leader, so its log has every
@@ -45,14 +49,57 @@ func TestSurvivorRecoversClusterWithAllAcknowledgedWrites(t *testing.T) {
 			// after the recovery.
 			next := newMember(t, "m4", "--join=http://"+leader.Peer)
 			next.Start(t)
+			eventually(t, "m4 votes", func() bool {
+				list, err := cl.MemberList(within(t, waitTimeout))
+				return err == nil && len(list.Members) == 2 && !list.Members[0].IsLearner && !list.Members[1].IsLearner
+			})
 			leader.Stop(t)
-			leader.Start(t)
-			if list, err := cl.MemberList(within(t, waitTimeout)); err != nil || len(list.Members) != 2 {
-				t.Errorf("after another start: %v, %v", list, err)
+			saved := filepath.Join(leader.Dir, "before-recovery.db")
+			if err := os.Rename(saved, filepath.Join(t.TempDir(), "moved.db")); err != nil {
+				t.Fatal(err)
 			}
-			if files, err := filepath.Glob(filepath.Join(leader.Dir, "before-recovery.db")); err != nil || len(files) != 1 {
-				t.Errorf("earlier data was lost: %v", err)
+			wantMembers := func(n int) {
+				t.Helper()
+				leader.Start(t)
+				if list, err := cl.MemberList(within(t, waitTimeout)); err != nil || len(list.Members) != n {
+					t.Fatalf("got %v, %v, want %d members", list, err, n)
+				}
 			}
+			wantMembers(2)
+			if !byFlag {
+				return
+			}
+
+			// The flag acts again after a start without it, as the log says.
+			leader.Await(t, waitTimeout, "first start the member once without it")
+			leader.Stop(t)
+			forced := leader.Args
+			leader.Args = forced[:len(forced)-1]
+			wantMembers(2)
+			next.Kill()
+			leader.Kill()
+			leader.Args = forced
+			wantMembers(1)
 		})
 	}
+}
+
+// --recover-cluster marks the data like this, and pods that are still stopping must not block it.
+func TestReplacementStartsOnceItsOldClusterHasStopped(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 3)
+	chosen := c.Members[0]
+	mustCtl(t, chosen.Client, "put", "k", "v")
+	chosen.Stop(t)
+	mustCtl(t, chosen.Client, "cluster", "recover", "--data-dir", chosen.Dir)
+	if err := node.MarkReplacement(vfs.OS(), chosen.Dir); err != nil {
+		t.Fatal(err)
+	}
+
+	chosen.Launch(t)
+	chosen.Await(t, waitTimeout, "replaces a cluster that still has a quorum")
+	c.Members[1].Kill()
+	c.Members[2].Kill()
+	chosen.AwaitReady(t)
+	mustCtl(t, chosen.Client, "put", "k", "w")
 }

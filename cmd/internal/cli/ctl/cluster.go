@@ -46,7 +46,7 @@ highest term and, among those, the highest index.
 All writes in the member's log are kept, even if they may not have been acknowledged. The revision
 is advanced to a value derived from the clock, and earlier revisions are marked compacted, so that
 watchers resynchronize and fencing tokens keep increasing. The previous state is saved as
-before-recovery.db.
+before-recovery.db, and that of an earlier recovery is kept as before-recovery-N.db.
 
 --rescue also accepts a damaged log, of which it keeps what precedes the damage, and a cluster's only
 member. Copy the directory first, because the damaged files are deleted.`,

@@ -99,6 +99,9 @@ func (m *meeting) recoverCluster(ctx context.Context) error {
 		if err := m.checkAlone(m.survey(ctx), quorum); err != nil {
 			return fmt.Errorf("all members must start with --recover-cluster: %w", err)
 		}
+		if err := node.MarkReplacement(vfs.OS(), fresh); err != nil {
+			return err
+		}
 		if err := m.moveAside(); err != nil {
 			return err
 		}

@@ -18,6 +18,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/core/transport"
@@ -216,6 +217,9 @@ func TestMembersEnrollAndRecoverOnce(t *testing.T) {
 	s.RecoverCluster, s.RecoverMember = fmt.Sprint(old), "m2"
 	s.start(0, 1, 2)
 	recovered := s.ready(0, 1, 2)
+	if !exists(filepath.Join(s.config(2).DataDir, datadir.OldCluster)) {
+		t.Error("the data is not marked as a replacement, so an old member that stops late would block it")
+	}
 	s.swap(0, "first", "second")
 
 	s.wipe(2)

@@ -144,3 +144,17 @@ func TestASegmentWithoutASizeIsRefusedOnlyIfNoReleaseCouldHaveLeftIt(t *testing.
 		}
 	}
 }
+
+func TestASegmentWithoutASizeThatEndsWithAPageWasCutShort(t *testing.T) {
+	cfg := config(vfs.NewMem(), 1<<20)
+	l, err := wal.Create(cfg, md, wal.Position{})
+	must.Do(t, err)
+	for i := range uint64(100) { // each batch takes 64 bytes, so one ends at offset 4096
+		must.Do(t, l.Append(nil, []*raftpb.Entry{entry(i+1, 1, strings.Repeat("x", 35))}), l.Sync())
+	}
+	name := lastSegment(t, cfg)
+	writeFile(t, cfg.FS, name, wal.WithoutSize(readFile(t, cfg.FS, name))[:4096])
+	if _, err := wal.Read(cfg); !errors.Is(err, wal.ErrCorrupt) || !strings.Contains(err.Error(), "offset 4096") {
+		t.Errorf("got %v, want ErrCorrupt at offset 4096", err)
+	}
+}

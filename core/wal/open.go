@@ -352,16 +352,17 @@ func (h header) wasCut(size, end, next int64) bool {
 		return size < h.allocated
 	}
 
-	// Without a recorded size, accept whatever the release that wrote the file could have left.
-	switch {
-	case size == end, size == end+batchHeaderSize: // trimmed by a start on a full disk
+	// Without a recorded size, accept what the release that wrote the file could have left.
+	filled := next == end+batchHeaderSize
+	grew := end == headerSize // a first batch was allowed to extend the file, and may be torn
+	if (filled || grew) && size >= minOldSegment {
 		return false
-	case end == headerSize: // a torn first batch, which was allowed to extend the file
-		return size < minOldSegment
-	case next == end+batchHeaderSize: // filled to its last bytes
-		return size < minOldSegment
 	}
-	return true
+	// A failed start on a full disk trimmed the file after its last batch. That hardly ever falls on
+	// the end of a page, where an interrupted copy stops.
+	const pageSize = 4096
+	trimmed := size == end || size == end+batchHeaderSize
+	return !trimmed || size%pageSize == 0
 }
 
 // trimZeros returns b without its trailing zeros, skipping a block at a time where possible.

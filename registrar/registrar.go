@@ -478,7 +478,8 @@ func (r *Registrar) warnAboutCommaTags(cfg Config) {
 	for _, s := range cfg.Services {
 		for _, tag := range s.Tags {
 			if strings.Contains(tag, ",") && !strings.Contains(tag, "=") {
-				r.logger.Warn("a tag contains a comma and is treated as a single tag, also in DNS lookups; to set several tags, repeat --tag or use separate list items",
+				r.logger.Warn("a tag contains a comma and is treated as a single tag, also in DNS lookups; "+
+					"to set several tags, use separate list items",
 					"service", s.Name, "tag", tag)
 			}
 		}

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"net"
 	"net/http"
@@ -19,16 +20,31 @@ import (
 func (a *API) drain(w http.ResponseWriter, q *http.Request) error {
 	var d Decision
 	if q.ContentLength != 0 {
-		if _, err := decodeBody(q, &d, "for"); err != nil {
+		if err := decodeOverride(q, &d); err != nil {
 			return err
 		}
 	}
 	return a.overrideInstance(w, q, Override{State: registry.AdminDrain, Decision: d})
 }
 
+// decodeOverride decodes a body that has the fields of a Decision. It refuses a duration of 0, which
+// would otherwise select the default.
+func decodeOverride(q *http.Request, into any) error {
+	raw, err := decodeBody(q, into, "for")
+	if err != nil {
+		return err
+	}
+	var given struct{ For *int64 }
+	if json.Unmarshal(raw, &given) == nil && given.For != nil && *given.For == 0 {
+		return httpx.Errorf(http.StatusBadRequest, "for: 0 is out of range: use at least 1 second, "+
+			"omit the field for one day, or send DELETE to end an override")
+	}
+	return nil
+}
+
 func (a *API) override(w http.ResponseWriter, q *http.Request) error {
 	var o Override
-	if _, err := decodeBody(q, &o, "for"); err != nil {
+	if err := decodeOverride(q, &o); err != nil {
 		return err
 	}
 	return a.overrideInstance(w, q, o)
@@ -49,7 +65,7 @@ func pathNode(q *http.Request) string { return strings.ToLower(q.PathValue("node
 
 func (a *API) overrideNode(w http.ResponseWriter, q *http.Request) error {
 	var o Override
-	if _, err := decodeBody(q, &o, "for"); err != nil {
+	if err := decodeOverride(q, &o); err != nil {
 		return err
 	}
 	return a.storeOverride(w, q, o, func(o registry.Override, d time.Duration) (registry.Decision, error) {

@@ -21,6 +21,7 @@ type Start struct {
 	// messages of that revision were seen.
 	seq     int64
 	cursor  string
+	unnamed bool   // FromCursor got an empty name
 	history string // history ID that rev belongs to; "" if unknown
 }
 
@@ -44,7 +45,7 @@ func FromMessage(m Message) Start { return Start{rev: m.Revision, seq: m.Seq, hi
 // cursor has a lag from then on, and a later subscription is told of the messages that it missed.
 // If a permission, a quota or a full store refuses the write, the subscription starts with the
 // oldest message all the same.
-func FromCursor(name string) Start { return Start{cursor: name} }
+func FromCursor(name string) Start { return Start{cursor: name, unnamed: name == ""} }
 
 // subscription is the state of one Subscribe loop.
 //
@@ -103,6 +104,9 @@ func (t *Topic) Subscribe(ctx context.Context, from Start) iter.Seq2[Message, er
 }
 
 func (s *subscription) start(ctx context.Context, from Start) error {
+	if from.unnamed {
+		return fmt.Errorf("%w: FromCursor requires a cursor's name", sdk.ErrInvalid)
+	}
 	if from.cursor != "" {
 		return s.startAtCursor(ctx, from.cursor)
 	}

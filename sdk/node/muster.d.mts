@@ -104,7 +104,7 @@ export declare class Client {
      *
      * @param {{ url?: string, keysUrl?: string, login?: string, ca?: string }} options
      */
-    constructor({ url, keysUrl, login, ca }?: {
+    constructor(options?: {
         url?: string;
         keysUrl?: string;
         login?: string;
@@ -136,27 +136,28 @@ export declare class Client {
     }): Promise<() => Promise<void>>;
     /**
      * Yields the key's state, and then the latest one after each change, through any outage.
-     * @param {string} key
+     * @param {string} key @param {{ allowStale?: boolean | undefined }} options
      * @returns {AsyncGenerator<Setting, void>}
      */
-    watch(key: string, { allowStale }?: {
+    watch(key: string, options?: {
         allowStale?: boolean | undefined;
     }): AsyncGenerator<Setting, void>;
     /**
      * Calls apply with the key's value, and returns. Until stop, it then applies new and offered values, one at a time.
      * To reject a value, apply throws before it changes anything. For the first value, this call throws too.
      * @param {string} key @param {(value: Buffer) => unknown} apply may be async
+     * @param {{ program?: string | undefined }} options
      */
-    config(key: string, apply: (value: Buffer) => unknown, { program }?: {
+    config(key: string, apply: (value: Buffer) => unknown, options?: {
         program?: string | undefined;
     }): Promise<void>;
     /**
      * Waits for a lock, and holds it while job runs. Throws Lost if it was lost meanwhile.
      * @template T
-     * @param {string} name @param {(hold: Hold) => T | Promise<T>} job
+     * @param {string} name @param {(hold: Hold) => T | Promise<T>} job @param {{ ttl?: number | undefined }} options
      * @returns {Promise<T>}
      */
-    lock<T>(name: string, job: (hold: Hold) => T | Promise<T>, { ttl }?: {
+    lock<T>(name: string, job: (hold: Hold) => T | Promise<T>, options?: {
         ttl?: number | undefined;
     }): Promise<T>;
     /**
@@ -177,18 +178,19 @@ export declare class Client {
     }): Promise<string>;
     /**
      * Calls handle for each item until stop is called. After an exception, the item is retried later.
-     * @param {string} queue @param {(item: Item) => unknown} handle
+     * @param {string} queue @param {(item: Item) => unknown} handle @param {{ ttl?: number | undefined }} options
      */
-    work(queue: string, handle: (item: Item) => unknown, { ttl }?: {
+    work(queue: string, handle: (item: Item) => unknown, options?: {
         ttl?: number | undefined;
     }): Promise<void>;
     /**
      * Publishes a message at most once, and returns its sequence number. Throws UnknownOutcome if in doubt.
      * The topic then keeps maxCount messages and maxBytes, and this message for maxAge seconds. 0 is no limit.
      * @param {string} topic @param {string | Uint8Array} value
+     * @param {{ maxAge?: number | undefined, maxBytes?: number | undefined, maxCount?: number | undefined }} limits
      * @returns {Promise<number>}
      */
-    publish(topic: string, value: string | Uint8Array, { maxCount, maxBytes, maxAge }?: {
+    publish(topic: string, value: string | Uint8Array, limits?: {
         maxAge?: number | undefined;
         maxBytes?: number | undefined;
         maxCount?: number | undefined;
@@ -203,7 +205,7 @@ export declare class Client {
      * @param {string} topic @param {(message: Message) => unknown} handle
      * @param {{ cursor?: string, oldest?: boolean, onGap?: (missed: number) => unknown }} options
      */
-    subscribe(topic: string, handle: (message: Message) => unknown, { cursor, oldest, onGap }?: {
+    subscribe(topic: string, handle: (message: Message) => unknown, options?: {
         cursor?: string;
         oldest?: boolean;
         onGap?: (missed: number) => unknown;

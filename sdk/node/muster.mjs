@@ -147,7 +147,10 @@ export class Client {
    *
    * @param {{ url?: string, keysUrl?: string, login?: string, ca?: string }} options
    */
-  constructor({ url = process.env.MUSTER, keysUrl = process.env.MUSTER_KEYS, login = process.env.MUSTERCTL_USER, ca } = {}) {
+  constructor(options = {}) {
+    checkOptions(options, 'url', 'keysUrl', 'login', 'ca')
+    const { env } = process
+    const { url = env.MUSTER, keysUrl = env.MUSTER_KEYS, login = env.MUSTERCTL_USER, ca } = options
     this.url = url || 'http://127.0.0.1:2379'
     this.keysUrl = keysUrl || this.url.replace(':8521', ':2379')
     if (![this.url, this.keysUrl].every((u) => /^https?:\/\//.test(u))) {
@@ -189,7 +192,8 @@ export class Client {
    * Sends one request to any route of /v1/openapi.json. A body other than a Buffer is sent as JSON.
    * @param {string} method @param {string} path @param {RequestOptions} options
    */
-  request(method, path, options = {}) {
+  async request(method, path, options = {}) {
+    checkOptions(options, 'body', 'timeout', 'signal')
     return this.#send(method, path, options, async (response) => JSON.parse((await text(response)) || 'null'))
   }
 
@@ -198,6 +202,7 @@ export class Client {
    * @param {string} service
    */
   async lookup(service, port = '') {
+    if (port && typeof port === 'object') throw new TypeError("lookup has no options: pass a port's name, as in 'http'")
     const ask = async () => this.#found.set(service, await this.request('GET', `/v1/services/${quote(service)}`))
     if (!this.#found.has(service)) await this.#retry(ask, 2 * TIMEOUT)
     else {
@@ -245,10 +250,11 @@ export class Client {
 
   /**
    * Yields the key's state, and then the latest one after each change, through any outage.
-   * @param {string} key
+   * @param {string} key @param {{ allowStale?: boolean | undefined }} options
    * @returns {AsyncGenerator<Setting, void>}
    */
-  async *watch(key, { allowStale = true } = {}) {
+  async *watch(key, options = {}) {
+    const { allowStale = true } = checkOptions(options, 'allowStale')
     /** @type {{ value?: string, stale: boolean } | undefined} */
     let last
     const began = now()
@@ -269,8 +275,10 @@ export class Client {
    * Calls apply with the key's value, and returns. Until stop, it then applies new and offered values, one at a time.
    * To reject a value, apply throws before it changes anything. For the first value, this call throws too.
    * @param {string} key @param {(value: Buffer) => unknown} apply may be async
+   * @param {{ program?: string | undefined }} options
    */
-  async config(key, apply, { program = basename(process.argv[1] ?? 'node') } = {}) {
+  async config(key, apply, options = {}) {
+    const { program = basename(process.argv[1] ?? 'node') } = checkOptions(options, 'program')
     if (!key || key.includes('#') || key.startsWith(CONFIG_ROOT)) {
       throw new TypeError(`the key of a setting must not be empty, contain # or begin with ${CONFIG_ROOT}`)
     }
@@ -288,10 +296,11 @@ export class Client {
   /**
    * Waits for a lock, and holds it while job runs. Throws Lost if it was lost meanwhile.
    * @template T
-   * @param {string} name @param {(hold: Hold) => T | Promise<T>} job
+   * @param {string} name @param {(hold: Hold) => T | Promise<T>} job @param {{ ttl?: number | undefined }} options
    * @returns {Promise<T>}
    */
-  async lock(name, job, { ttl = 30 } = {}) {
+  async lock(name, job, options = {}) {
+    const { ttl = 30 } = checkOptions(options, 'ttl')
     const path = `/v1/locks/${quote(name)}`
     const hold = await this.#acquire(path, ttl)
     let result, missing
@@ -317,6 +326,7 @@ export class Client {
    * @returns {Promise<string>}
    */
   async put(queue, value, options = {}) {
+    checkOptions(options, 'delay', 'priority', 'dedupId')
     const seconds = options.delay ?? 0
     if (!['number', 'string', 'bigint'].includes(typeof seconds) || !Number.isFinite(Number(seconds))) {
       throw new TypeError('delay must be a number of seconds, such as 60')
@@ -333,9 +343,10 @@ export class Client {
 
   /**
    * Calls handle for each item until stop is called. After an exception, the item is retried later.
-   * @param {string} queue @param {(item: Item) => unknown} handle
+   * @param {string} queue @param {(item: Item) => unknown} handle @param {{ ttl?: number | undefined }} options
    */
-  async work(queue, handle, { ttl = 30 } = {}) {
+  async work(queue, handle, options = {}) {
+    const { ttl = 30 } = checkOptions(options, 'ttl')
     const path = `/v1/queues/${quote(queue)}`
     try {
       while (!this.stopped.aborted) {
@@ -351,9 +362,11 @@ export class Client {
    * Publishes a message at most once, and returns its sequence number. Throws UnknownOutcome if in doubt.
    * The topic then keeps maxCount messages and maxBytes, and this message for maxAge seconds. 0 is no limit.
    * @param {string} topic @param {string | Uint8Array} value
+   * @param {{ maxAge?: number | undefined, maxBytes?: number | undefined, maxCount?: number | undefined }} limits
    * @returns {Promise<number>}
    */
-  async publish(topic, value, { maxCount = 0, maxBytes = 0, maxAge = 0 } = {}) {
+  async publish(topic, value, limits = {}) {
+    const { maxCount = 0, maxBytes = 0, maxAge = 0 } = checkOptions(limits, 'maxCount', 'maxBytes', 'maxAge')
     const path = `/v1/topics/${quote(topic)}?max_count=${maxCount}&max_bytes=${maxBytes}&max_age=${maxAge}s`
     const options = { body: Buffer.from(value), timeout: 2 * TIMEOUT } // the server gives up first
     const send = () =>
@@ -374,10 +387,12 @@ export class Client {
    * @param {string} topic @param {(message: Message) => unknown} handle
    * @param {{ cursor?: string, oldest?: boolean, onGap?: (missed: number) => unknown }} options
    */
-  async subscribe(topic, handle, { cursor, oldest, onGap } = {}) {
+  async subscribe(topic, handle, options = {}) {
+    const { cursor, oldest } = checkOptions(options, 'cursor', 'oldest', 'onGap')
     const path = `/v1/topics/${quote(topic)}`
     /** @type {Record<string, string>} */
     const start = cursor ? { cursor } : { from: oldest ? 'oldest' : 'now' }
+    let { onGap } = options
     onGap ??= (missed) => warn(`missed ${missed > 0 ? missed : 'an unknown number of'} messages of ${topic}`)
 
     await this.#followTopic(path, start, async (id, data) => {
@@ -941,6 +956,19 @@ class ConfigReader {
     if (warning !== this.warning && !this.signal.aborted) warn(`the reader of ${this.key} ${warning}`)
     this.warning = warning
   }
+}
+
+/**
+ * Returns options, and throws if one is unknown. An ignored dedup_id, for example, would repeat a job.
+ * @template {object} T
+ * @param {T} options @param {string[]} known
+ */
+function checkOptions(options, ...known) {
+  const valid = known.join(', ')
+  if (typeof options !== 'object' || !options) throw new TypeError(`the options must be an object with: ${valid}`)
+  const unknown = Object.keys(options).find((name) => !known.includes(name))
+  if (unknown !== undefined) throw new TypeError(`unknown option ${unknown}: use any of: ${valid}`)
+  return options
 }
 
 /** @param {number} status */

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"time"
 
@@ -19,7 +20,7 @@ func electCommand(g *globals) *cobra.Command {
 	var listen bool
 	var ttl int
 	cmd := &cobra.Command{
-		Use:   "elect NAME [VALUE [-- COMMAND [ARG...]]]",
+		Use:   "elect NAME [VALUE] [-- COMMAND [ARG...]]",
 		Short: "Campaign in an election, run a command as its leader, or observe it",
 		Long: `Campaign in an election with VALUE. Once elected, print the leader key and remain leader until
 Ctrl-C, then resign. With -l, print each new leader instead.
@@ -27,17 +28,24 @@ Ctrl-C, then resign. With -l, print each new leader instead.
 With COMMAND, run it while leader. If the leadership is lost, stop COMMAND and campaign again. When
 COMMAND exits by itself, resign and exit with its exit code. COMMAND gets the same environment,
 input and signals as under 'muster ctl lock'. SIGHUP is passed on to it, and a standby ignores
-SIGHUP. A terminal that closes ends both.`,
+SIGHUP. A terminal that closes ends both.
+
+With COMMAND, VALUE defaults to the host's name. A single word after '--' is the VALUE if it begins
+with a dash, or if the program runs under the name etcdctl.`,
 		Example: `  muster ctl elect primary 10.0.0.7:8080
-  muster ctl elect scheduler "$(hostname)" --ttl 10 -- ./scheduler
+  muster ctl elect scheduler --ttl 10 -- ./scheduler
   muster ctl elect primary -l`,
 		RunE: g.runPrinting(getResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			h := &holder{invocation: v}
 			dash := v.cmd.ArgsLenAtDash()
 			if dash == 2 {
 				args, h.argv = args[:dash], args[dash:]
-			} else if dash == 1 && len(args) > 1 && !strings.HasPrefix(args[1], "-") {
-				fmt.Fprintf(v.err, "Warning: %q is taken as VALUE; to run a command, use: elect NAME VALUE -- COMMAND\n", args[1])
+			} else if dash == 1 && len(args) > 1 && !strings.HasPrefix(args[1], "-") && !g.isEtcdctl {
+				host, err := os.Hostname()
+				if err != nil {
+					return badArgs("cannot use the host's name (%v): specify a VALUE before '--'", err)
+				}
+				args, h.argv = []string{args[0], host}, args[dash:]
 			}
 			switch {
 			case len(args) != 1 && len(args) != 2:

@@ -53,7 +53,7 @@ func queuePutCommand(g *globals) *cobra.Command {
 		Use:   "put NAME [VALUE...]",
 		Short: "Put items into a queue",
 		Long: `Put one item for each VALUE, or one item read from standard input, and print the IDs. Up to 30 items
-are put atomically.
+are put atomically. Empty input is an error; for an empty item, pass "" as VALUE.
 
 Items are delivered by priority, and then in order. --delay is measured by the servers' clock: an
 item is never early, and at most about two seconds late. Repeating the command with the same
@@ -97,12 +97,16 @@ item is never early, and at most about two seconds late. Repeating the command w
 	return cmd
 }
 
-// readValues returns args or, if there are none, all of standard input as one value.
+// readValues returns args or, if there are none, all of standard input as one value. Empty input
+// is an error, because that is what a failed command before a pipe leaves.
 func (v *invocation) readValues(args []string) ([][]byte, error) {
 	if len(args) == 0 {
 		all, err := io.ReadAll(v.in)
 		if err != nil {
 			return nil, wrapFailure(exitInput, "cannot read standard input: %s", err)
+		}
+		if len(all) == 0 {
+			return nil, &failure{code: exitInput, text: `standard input is empty: to send an empty value, pass ""`}
 		}
 		return [][]byte{all}, nil
 	}

@@ -81,6 +81,7 @@ func topicPublishCommand(g *globals) *cobra.Command {
 		Short: "Publish messages",
 		Long: `Atomically publish one message for each VALUE, or one message read from standard input, and print
 the sequence number of the last. All subscribers receive the same messages in the same order.
+Empty input is an error; for an empty message, pass "" as VALUE.
 
 Messages remain available to later subscribers until they are trimmed. Without a limit, they stay in
 the servers' memory forever. --max-count and --max-bytes trim the whole topic, whereas --max-age
@@ -141,6 +142,9 @@ therefore loses its unread messages when it stops.`,
 			}
 			if len(args) != 1 {
 				return badArgs("topic subscribe needs one argument, the topic's name; put '--' before a command")
+			}
+			if cursor == "" && v.cmd.Flags().Changed("cursor") {
+				return badArgs("topic subscribe: --cursor is empty: specify a name, or omit the flag")
 			}
 			start, err := parseStart(from, cursor, v.cmd.Flags().Changed("from"))
 			if err != nil {

@@ -120,7 +120,7 @@ of 'muster registrar --config' instead, and give its check 'hide_body: false'.`,
 	fs.StringVar(&f.node, "node", "", "node name (default the host name)")
 	fs.StringVar(&f.addr, "addr", "", "address to register: IP, host name, iface:NAME or cidr:PREFIX (default the local address used to reach the cluster)")
 	fs.StringVar(&f.version, "version", "", "the service's version")
-	fs.StringArrayVar(&f.tags, "tag", nil, "service tag; may be repeated, and is not split at commas")
+	fs.StringArrayVar(&f.tags, "tag", nil, "service tag; may be repeated, and may contain a comma only as in NAME=A,B")
 	fs.StringArrayVar(&f.meta, "meta", nil, "metadata as key=value; may be repeated")
 	fs.Uint32Var(&f.weight, "weight", 0, "load-balancing weight (default 100)")
 	fs.Uint32Var(&f.priority, "priority", 0,
@@ -177,6 +177,13 @@ func (f *runFlags) config() (lib.Config, error) {
 			return lib.Config{}, fmt.Errorf("--port %s: the port name %q is used twice: each port needs a unique name", p, name)
 		}
 		s.Ports[name] = port
+	}
+	for _, tag := range f.tags {
+		// A tag with '=' is a setting for a program such as Traefik.
+		if strings.Contains(tag, ",") && !strings.Contains(tag, "=") {
+			return lib.Config{}, fmt.Errorf("--tag %s looks like a list: use --tag %s",
+				tag, strings.ReplaceAll(tag, ",", " --tag "))
+		}
 	}
 	for _, m := range f.meta {
 		k, v, ok := strings.Cut(m, "=")

@@ -47,6 +47,9 @@ func Parse(data []byte, override ...func(*Config)) (Config, error) {
 	if err == nil {
 		err = file.Decode(&c)
 	}
+	if err == nil {
+		err = file.CheckTyping(nil)
+	}
 	if err != nil {
 		return c, invalid("%w", yamlfile.Explain(data, err))
 	}

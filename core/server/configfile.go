@@ -42,6 +42,11 @@ func (f *Flags) readFile(given map[string]bool) error {
 		if given[s.Name] || s.Kind == yamlfile.Nothing {
 			continue
 		}
+		setting := yamlfile.Value{Fields: []yamlfile.Field{s}}
+		if err := setting.CheckTyping(func(string) bool { return config.IsList(fl) }); err != nil {
+			errs = append(errs, fmt.Errorf("--config-file %s: %w", f.file, err))
+			continue
+		}
 		text, err := flagText(fl, s.Value)
 		if err == nil {
 			err = config.SetFlag(f.set, s.Name, text)

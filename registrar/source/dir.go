@@ -2,6 +2,7 @@ package source
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -313,7 +314,7 @@ func (d *Dir) readFile(path string) (serviceFile, error) {
 // vetFile parses and validates the contents of a service file.
 func (d *Dir) vetFile(path string, read trustedexec.File) (serviceFile, error) {
 	file := serviceFile{Data: read.Data, Trusted: read.Untrusted == nil}
-	if err := file.parse(path); err != nil {
+	if err := cmp.Or(file.parse(path), checkTyping(path, file.Data)); err != nil {
 		return file, err
 	}
 	if previous := d.mu.good[path]; file.blank && len(previous.services)+len(previous.checks)+len(previous.nodeChecks) > 0 {

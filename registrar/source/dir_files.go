@@ -47,6 +47,16 @@ func (f *serviceFile) parse(path string) (err error) {
 	return err
 }
 
+// checkTyping returns an error if a file in Muster's format is evidently mistyped. It is not a part
+// of parse, because a saved last valid version must load even if an earlier release accepted it.
+func checkTyping(path string, data []byte) error {
+	if ext := strings.ToLower(filepath.Ext(path)); ext == ".json" || ext == ".hcl" {
+		return nil
+	}
+	v, _ := yamlfile.Parse(data) // parse reports the error
+	return v.CheckTyping(nil)
+}
+
 // explainFormat returns err, the reason for refusing a file. If the file was read in Consul's format
 // but is written in Muster's, the result says so.
 func explainFormat(path string, data []byte, err error) error {

@@ -1,6 +1,8 @@
 package agent
 
 import (
+	"os"
+
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -74,11 +76,13 @@ func addSettingFlags(cmd *cobra.Command, commandLine assignments) {
 
 // loader returns a function that reads the settings anew each time.
 func loader(commandLine assignments) func() (*settings, error) {
+	env := config.ParseEnv(os.Environ())
 	readToken := daemonid.TakeVariable(exchange.TokenVariable)
 	return func() (*settings, error) {
 		c, err := loadSettings(commandLine, config.Getenv)
 		if err == nil {
 			c.enroll.read = readToken
+			err = c.checkVariables(env)
 		}
 		return c, err
 	}

@@ -138,7 +138,7 @@ func (c *settings) readFile(name string) (assignments, error) {
 		return nil, err
 	}
 	found, err := c.schema.readFile(name, file)
-	return found, yamlfile.Explain(f.Data, err)
+	return found, yamlfile.Explain(f.Data, cmp.Or(err, file.CheckTyping(c.schema.isList)))
 }
 
 // useStore copies the access settings from the "store" section of the configuration file, except

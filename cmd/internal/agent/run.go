@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -94,7 +95,7 @@ func (a *agent) awaitLoaded(ctx context.Context) {
 // runStandalone runs a command that enables only one feature of the agent, such as `muster dns`.
 // It sets the logging flags from their environment variables. verbose overrides the log level.
 func runStandalone(cmd *cobra.Command, c *settings, verbose bool) error {
-	if err := config.BindLog(cmd.Flags()); err != nil {
+	if err := cmp.Or(config.BindLog(cmd.Flags()), config.CheckDaemon(cmd.Flags())); err != nil {
 		return err
 	}
 	if verbose {

@@ -1,6 +1,10 @@
 package cli
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/musterhq/muster/internal/base/typo"
+)
 
 // nearest returns the names that word most probably misspells, shortens or extends.
 func nearest(word string, names []string) (found []string) {
@@ -16,8 +20,8 @@ func nearest(word string, names []string) (found []string) {
 		if min(len(word), len(name)) >= 3 && (extends || strings.HasPrefix(name, word)) {
 			rank = abbreviation
 		}
-		if len(word) <= len(name)+allowed && editDistance(word, name) <= allowed {
-			rank = editDistance(word, name)
+		if len(word) <= len(name)+allowed && typo.Distance(word, name) <= allowed {
+			rank = typo.Distance(word, name)
 		}
 
 		if rank < best {
@@ -28,27 +32,4 @@ func nearest(word string, names []string) (found []string) {
 		}
 	}
 	return found
-}
-
-// editDistance counts the insertions, deletions, replacements and swaps of neighbours that turn a
-// into b.
-func editDistance(a, b string) int {
-	d := make([][]int, len(a)+1) // d[i][j] is the distance between a[:i] and b[:j]
-	for i := range d {
-		d[i] = make([]int, len(b)+1)
-		for j := range d[i] {
-			switch {
-			case i == 0 || j == 0:
-				d[i][j] = i + j
-			case a[i-1] == b[j-1]:
-				d[i][j] = d[i-1][j-1]
-			default:
-				d[i][j] = 1 + min(d[i-1][j], d[i][j-1], d[i-1][j-1])
-				if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
-					d[i][j] = min(d[i][j], 1+d[i-2][j-2])
-				}
-			}
-		}
-	}
-	return d[len(a)][len(b)]
 }

@@ -76,6 +76,11 @@ func Parse(r io.Reader) (*File, error) {
 		return nil, yamlfile.Explain(data, err)
 	}
 
+	// No value in this file is a path, and most may be lists.
+	if err := doc.CheckTyping(func(string) bool { return true }); err != nil {
+		return nil, err
+	}
+
 	p := parser{file: File{dcLine: doc.Line, lines: map[object]int{}}}
 	p.requireValues(doc)
 	if len(p.mistakes) == 0 {

@@ -63,6 +63,9 @@ func parseRole(f yamlfile.Field) (string, permissions, error) {
 	for i, perm := range e.Permissions {
 		raw.Line = raw.Items[i].Line
 		err = errors.Join(err, perm.grantTo(p, raw))
+		if perm.Prefix { // a single key may hold any text
+			err = errors.Join(err, raw.Items[i].CheckTyping(nil))
+		}
 	}
 	return f.Name, p, err
 }

@@ -13,5 +13,7 @@
 // A file that is refused because of a non-breaking space, a code fence or a conflict marker is told
 // so: by Parse if its syntax is wrong, and otherwise by [Explain].
 //
+// [Value.CheckTyping] refuses typographic quotes and full-width commas that YAML would accept.
+//
 // A Value is not modified after Parse returns.
 package yamlfile

@@ -44,6 +44,8 @@ type Field struct {
 	Name string
 	Line int
 	Value
+
+	nameQuoted bool
 }
 
 // Field returns the field with the given name.
@@ -222,7 +224,7 @@ func resolveSection(n *yaml.Node, v *Value) error {
 			return &Error{Line: key.Line, Field: key.Text, Problem: fmt.Sprintf("already defined on line %d", seen[key.Text]), Remedy: "remove the duplicate key"}
 		}
 		seen[key.Text] = key.Line
-		v.Fields = append(v.Fields, Field{key.Text, key.Line, value})
+		v.Fields = append(v.Fields, Field{key.Text, key.Line, value, key.Quoted})
 	}
 	for _, m := range merged {
 		if m.Kind != Section {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -39,33 +38,18 @@ func Getenv(name string) string {
 func (e Env) Get(name string) string { return e[name] }
 
 // Unknown returns the sorted names of the variables that have one of the prefixes but match no
-// flag.
+// flag. It omits Kubernetes' service links.
 func (e Env) Unknown(fs *pflag.FlagSet, prefixes ...string) []string {
 	unknown := Env{}
 	for _, prefix := range prefixes {
 		for name := range e {
-			if strings.HasPrefix(name, prefix) {
+			if strings.HasPrefix(name, prefix) && !isServiceLink(name, e[name]) {
 				unknown[name] = ""
 			}
 		}
 		fs.VisitAll(func(f *pflag.Flag) { delete(unknown, Variable(prefix, f.Name)) })
 	}
 	return slices.Sorted(maps.Keys(unknown))
-}
-
-// trailingComment also matches what systemd makes of a comment after a quoted or empty value.
-var trailingComment = regexp.MustCompile(`[ \t]#|#[ \t]`)
-
-// Commented returns the sorted names of the variables that have one of the prefixes, and whose value
-// seems to end in a comment. The environment files of systemd and Docker have no such comments.
-func (e Env) Commented(prefixes ...string) (names []string) {
-	for _, name := range slices.Sorted(maps.Keys(e)) {
-		hasPrefix := func(prefix string) bool { return strings.HasPrefix(name, prefix) }
-		if slices.ContainsFunc(prefixes, hasPrefix) && trailingComment.MatchString(e[name]) {
-			names = append(names, name)
-		}
-	}
-	return names
 }
 
 // Variable returns the name of a flag's environment variable, such as MUSTER_DATA_DIR for data-dir.
@@ -91,7 +75,7 @@ func Prefixed(getenv func(string) string, prefixes ...string) Lookup {
 }
 
 // Bind sets each flag that has not been set yet to the value of its environment variable. It
-// reports every invalid value, with the name of the variable.
+// reports every invalid or evidently mistyped value, with the name of the variable.
 func Bind(fs *pflag.FlagSet, lookup Lookup) error {
 	var errs []error
 	fs.VisitAll(func(f *pflag.Flag) { errs = append(errs, BindFlag(fs, f, lookup)) })
@@ -104,8 +88,11 @@ func BindFlag(fs *pflag.FlagSet, f *pflag.Flag, lookup Lookup) error {
 	if f.Changed || value == "" {
 		return nil
 	}
+	if err := checkTyping(f, name, value); err != nil {
+		return Invalid(err)
+	}
 	if err := SetFlag(fs, f.Name, value); err != nil {
-		return fmt.Errorf("environment variable %s=%q: %w", name, value, err)
+		return Invalid(fmt.Errorf("environment variable %s=%q: %w", name, value, err))
 	}
 	return nil
 }

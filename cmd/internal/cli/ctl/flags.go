@@ -39,6 +39,8 @@ type globals struct {
 	discoveryDomain, discoveryName string
 
 	api string
+	// isEtcdctl is set if the program runs under that name, and must behave as etcd's does.
+	isEtcdctl bool
 
 	profileChoice string
 	// profile is the profile in use, or nil. It is set by config.
@@ -52,7 +54,7 @@ type globals struct {
 
 func (g *globals) register(root *cobra.Command) {
 	f := root.PersistentFlags()
-	g.flags = f
+	g.flags, g.isEtcdctl = f, root.Name() == "etcdctl"
 	f.StringSliceVar(&g.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "comma-separated member addresses: host:port, http://, https:// or unix://")
 	f.StringVarP(&g.format, "write-out", "w", "simple",
 		"output format: fields, json, protobuf, simple or table; without it, lists typed at a shell are columns")
@@ -99,15 +101,19 @@ func complete(cmd *cobra.Command, flag string, values ...string) {
 }
 
 // resolve sets each flag that was not on the command line from its environment variable, and warns
-// about unknown variables.
+// about unknown variables. A misspelled one is an error, except under the name etcdctl.
 func (g *globals) resolve(environ []string, warnings io.Writer) error {
-	err := connect.SetFlags(g.flags, environ, warnings, "WATCH_KEY", "WATCH_RANGE_END")
+	err := connect.SetFlags(g.flags, environ)
+	if err == nil && !g.isEtcdctl {
+		err = connect.CheckVariables(g.flags, environ)
+	}
 	if conflict := (*connect.Conflict)(nil); errors.As(err, &conflict) {
 		return &failure{code: exitArgs, text: err.Error(), hint: "no request was sent; specify --endpoints, or unset one of the two environment variables"}
 	}
 	if err != nil {
 		return badArgs("%v", err)
 	}
+	connect.WarnOfVariables(g.flags, environ, warnings, "WATCH_KEY", "WATCH_RANGE_END")
 	if g.api != "3" {
 		return badArgs("cannot use --api %s here: the version must be 2 or 3, and --api 2 must come before the command name", g.api)
 	}

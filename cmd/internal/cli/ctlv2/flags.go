@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/cli/ctl"
 	"github.com/musterhq/muster/cmd/internal/cli/ctlv2/client"
+	"github.com/musterhq/muster/cmd/internal/support/connect"
 	"github.com/musterhq/muster/internal/identity/clientenv"
 	"github.com/musterhq/muster/internal/process/config"
 	"github.com/musterhq/muster/sdk"
@@ -58,9 +60,17 @@ func (g *globals) register(f *pflag.FlagSet) {
 	f.String("api", "2", "etcd API version: 2, or 3 for the full set of commands")
 }
 
-// resolve sets each flag that was not on the command line from its environment variable.
+// resolve sets each flag that was not on the command line from its environment variable. A
+// misspelled variable is an error, except under the name etcdctl.
 func (g *globals) resolve() error {
 	if err := config.Bind(g.flags, config.Prefixed(config.Getenv, clientenv.Prefixes[:]...)); err != nil {
+		return badArgs("%v", err)
+	}
+	var settled []string
+	if cmp.Or(g.endpoints, g.endpoint, g.peers, config.Getenv(clientenv.MusterEndpoints)) != "" {
+		settled = []string{"endpoints", "endpoint", "peers"}
+	}
+	if err := connect.CheckVariables(g.flags, os.Environ(), settled...); err != nil && !ctl.AsEtcdctl(os.Args[0]) {
 		return badArgs("%v", err)
 	}
 	if !slices.Contains(outputs, g.output) {

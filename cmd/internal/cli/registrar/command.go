@@ -41,10 +41,12 @@ type storeFlags struct {
 	enrollFile, dataDir string
 	log                 config.Log
 	agent               agent.RegistrarConfig
+	variables           config.Variables
 }
 
 func (f *storeFlags) add(cmd *cobra.Command) {
 	fs := cmd.Flags()
+	f.variables.Flags = fs
 	fs.StringSliceVar(&f.endpoints, "endpoints", nil, "member addresses, as host:port or URL; can also be set by MUSTER_ENDPOINTS or ETCDCTL_ENDPOINTS (default: those of the enrolled cluster, else 127.0.0.1:2379)")
 	fs.StringVar(&f.enrollFile, "enroll-file", "", "file with a token from 'muster ctl token create --for agent', needed only for the first start (default: $"+exchange.TokenVariable+")")
 	fs.StringVar(&f.dataDir, "data-dir", "", "directory for the enrolled identity (default "+systemDataDir+" for root, else ~/.local/state/muster-registrar)")
@@ -75,7 +77,12 @@ func (f *storeFlags) apply(cfg *lib.Config) (err error) {
 	c.TLS.CA, c.TLS.Cert, c.TLS.Key = cmp.Or(f.cacert, c.TLS.CA), cmp.Or(f.cert, c.TLS.Cert), cmp.Or(f.key, c.TLS.Key)
 	c.User, c.PasswordFile = cmp.Or(f.user, c.User), cmp.Or(f.passwordFile, c.PasswordFile)
 	if f.agent.Identity == nil {
-		f.agent.AnyEndpoints = len(c.Endpoints) == 0
+		if f.agent.AnyEndpoints = len(c.Endpoints) == 0; !f.agent.AnyEndpoints {
+			f.variables.Settled = []string{"endpoints"}
+		}
+		if err := f.variables.Check(config.ParseEnv(os.Environ())); err != nil {
+			return err
+		}
 		if f.agent.Identity, err = f.loadIdentity(c.User != "" || c.TLS.Cert != ""); err != nil {
 			return err
 		}

@@ -40,11 +40,12 @@ func TestValidatePointsOutATrailingComment(t *testing.T) {
 		comment, valid bool
 	}{
 		{"MUSTER_DATA_DIR=" + dir + "/data#1", false, true},
-		{"MUSTER_DATA_DIR=" + dir + "/data # the fast disk", true, true},
-		{"MUSTER_DATA_DIR=" + dir + "/data\t#fast", true, true},
-		{"MUSTER_DATA_DIR='" + dir + "/data' # the fast disk", true, true},
+		{"MUSTER_DATA_DIR=" + dir + "/data # the fast disk", true, false},
+		{"MUSTER_DATA_DIR=" + dir + "/data\t#fast", true, false},
+		{"MUSTER_DATA_DIR='" + dir + "/data' # the fast disk", true, false},
 		{"MUSTER_INIT=127.0.0.1 # the first member", true, false},
 		{"MUSTER_SNAPSHOT_COUNT=10000 # fewer", true, false},
+		{"MUSTER_SERVICE_HOST=127.0.0.1", false, true},
 		{"OTHER=1 # not a setting", false, true},
 	} {
 		file := filepath.Join(dir, "server.env")
@@ -61,7 +62,7 @@ func TestValidatePointsOutATrailingComment(t *testing.T) {
 		cmd.SetErr(&out)
 		err := cmd.Execute()
 		name, _, _ := strings.Cut(c.line, "=")
-		if (err == nil) != c.valid || strings.Contains(out.String(), name+" seems to end in a comment") != c.comment {
+		if (err == nil) != c.valid || strings.Contains(out.String(), name+" ends in a comment") != c.comment {
 			t.Errorf("%+v: %v\n%s", c, err, &out)
 		}
 	}

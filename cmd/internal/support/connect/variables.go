@@ -29,16 +29,9 @@ var overriddenBy = map[string][]string{
 	"password":       {"auth-jwt-token"},
 }
 
-// SetFlags sets each flag that was not on the command line from its environment variable, and warns
-// about variables that match no flag. The others argument lists additional valid variable names,
-// without their prefix.
-func SetFlags(flags *pflag.FlagSet, environ []string, warnings io.Writer, others ...string) error {
+// SetFlags sets each flag that was not on the command line from its environment variable.
+func SetFlags(flags *pflag.FlagSet, environ []string) error {
 	env := config.ParseEnv(normalizeNames(environ))
-	for _, name := range env.Unknown(flags, Prefixes[:]...) {
-		if _, rest, _ := strings.Cut(name, "_"); !slices.Contains(others, rest) {
-			fmt.Fprintf(warnings, "Warning: environment variable %s does not match any flag; the 'options' command lists the global flags\n", name)
-		}
-	}
 	ignored := make(map[string]bool)
 	for flag, by := range overriddenBy {
 		ignored[flag] = slices.ContainsFunc(by, flags.Changed)
@@ -58,6 +51,24 @@ func SetFlags(flags *pflag.FlagSet, environ []string, warnings io.Writer, others
 		return err
 	}
 	return clientenv.CheckEndpoints(env.Get, slices.ContainsFunc([]string{"cacert", "cert", "key"}, isSet), sdk.ParseEndpoints)
+}
+
+// CheckVariables returns an error for each variable that is a misspelling of an unset flag. The
+// settled flags count as set.
+func CheckVariables(flags *pflag.FlagSet, environ []string, settled ...string) error {
+	v := config.Variables{Flags: flags, Prefixes: Prefixes[:], Client: true, Settled: settled}
+	return v.Check(config.ParseEnv(environ))
+}
+
+// WarnOfVariables warns about variables that match no flag. The others argument lists additional
+// valid variable names, without their prefix.
+func WarnOfVariables(flags *pflag.FlagSet, environ []string, w io.Writer, others ...string) {
+	for _, name := range config.ParseEnv(normalizeNames(environ)).Unknown(flags, Prefixes[:]...) {
+		if _, rest, _ := strings.Cut(name, "_"); !slices.Contains(others, rest) {
+			fmt.Fprintf(w, "Warning: environment variable %s does not match any flag; "+
+				"the 'options' command lists the global flags\n", name)
+		}
+	}
 }
 
 // normalizeNames returns environ with the names of ctl's variables in canonical form. In the input,

@@ -68,6 +68,9 @@ from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from the AWS credentials fi
 			if err := cmp.Or(bindRunVariables(cmd.Flags(), config.Getenv), config.BindLog(cmd.Flags()), logs.Validate()); err != nil {
 				return config.Usage(err)
 			}
+			if err := config.CheckDaemon(cmd.Flags(), runVariablePrefix); err != nil {
+				return config.Usage(err)
+			}
 			if err := o.validate(); err != nil {
 				return config.Usage(err)
 			}

@@ -79,6 +79,9 @@ Run the link on two hosts: one replicates and the other is a standby. 'muster ct
 			if err := cmp.Or(bindVariables(cmd.Flags(), config.Getenv), config.BindLog(cmd.Flags()), logs.Validate()); err != nil {
 				return config.Usage(err)
 			}
+			if err := config.CheckDaemon(cmd.Flags(), variablePrefix); err != nil {
+				return config.Usage(err)
+			}
 			log, err := logs.Open(cmd.ErrOrStderr(), new(slog.LevelVar))
 			if err != nil {
 				return err

@@ -176,10 +176,10 @@ func checkNoSuccessor(cfg *join.Config, infos []join.Info) error {
 	for _, info := range infos {
 		if info.Restored && !slices.ContainsFunc(info.Members, isSelf) {
 			urls := "--peer-urls=" + termescape.ShellWord(strings.Join(own, ","))
-			args := termescape.WithFlags(termescape.ShellArgs(cfg.Name), urls)
+			args := termescape.WithFlags(termescape.ShellArgs(cfg.Name), urls, "--learner")
 			add := termescape.Command("muster ctl member add %s", args)
 			return fmt.Errorf("the peer at %s belongs to a restored or recovered cluster: to join it, run "+
-				"%s, and start this member with the settings that this prints; "+
+				"%s, start this member with the settings that this prints, and run 'muster ctl member promote ID'; "+
 				"to create an empty cluster instead, stop that peer first", info.At, add)
 		}
 	}

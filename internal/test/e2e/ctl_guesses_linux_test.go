@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/paste"
 )
 
 func TestEachV2CommandWorksOrPrintsALineThatWorks(t *testing.T) {
@@ -52,7 +53,11 @@ func TestEachV2CommandWorksOrPrintsALineThatWorks(t *testing.T) {
 	member.Stop(t)
 	follow("backup --data-dir " + member.Dir + " --backup-dir " + filepath.Join(t.TempDir(), "copy"))
 	member.Restart(t)
-	follow("member add m2 http://" + cluster.FreeAddr(t))
+
+	// The corrected line would add a second voter, so it leads to a further one.
+	r := runProgram(t, env, "", muster, "ctl", "member", "add", "m2", "http://"+cluster.FreeAddr(t))
+	r = runProgram(t, env, "", "/bin/sh", "-c", paste.Command(t, r.stderr, "muster ctl member add m2"))
+	follow(strings.TrimPrefix(paste.Command(t, r.stderr, "muster ctl member add m2"), "muster ctl "))
 }
 
 func TestListsNameTheirColumnsOnATerminal(t *testing.T) {

@@ -34,10 +34,11 @@ func memberAddCommand(g *globals) *cobra.Command {
 		Use:   "add <memberName> --peer-urls=URL[,URL]",
 		Short: "Add a member",
 		Long: `Add a member and print the settings to start it with. Until it starts, it counts as a failed member,
-so add one member at a time, and add it as a learner if the cluster is small. A learner replicates
-the data but does not vote until "member promote". If the cluster has only one member, adding a
-voter stops all writes until that has started. The first member then needs new start flags too; a
-note on stderr shows them.
+so add one member at a time. A learner replicates the data but does not vote until "member promote".
+
+The command refuses to add a voter that the cluster would need for a quorum, such as a second member,
+and prints the steps with --join or --learner. Under the name etcdctl it adds a second voter as etcd
+does, and writes stop until that has started.
 
 A member that enrolls with a token ('token create --for member') adds itself and does not need this
 command.`,
@@ -68,6 +69,11 @@ command.`,
 				return nil, err
 			}
 			enrolled := v.issuesCertificates(ctx) // an unstarted voter may cost the quorum, so ask first
+			if !learner && v.cmd.Root().Name() != "etcdctl" {
+				if err := v.checkQuorumWithout(ctx, args[0], peerURLs, enrolled); err != nil {
+					return nil, err
+				}
+			}
 			resp, err := call(ctx, v, pb.NewClusterClient(conn).MemberAdd, &pb.MemberAddRequest{PeerURLs: strings.Split(peerURLs, ","), IsLearner: learner})
 			if err != nil {
 				return nil, addPeerURLHint(err, peerURLs)

@@ -11,26 +11,17 @@ Unless its disk was destroyed, replace the CAs:
   muster ctl pki rotate
 `
 
-const adviceUndoAddition = `stop a running member, run this command on its host, and start it again:
-  muster ctl cluster recover --data-dir DIR
-`
-
 // noteMemberAdded says what to do after "member add". enrolled is set if the cluster issues its own
 // certificates.
 func (v *invocation) noteMemberAdded(added memberAdded, enrolled bool) {
-	switch stops := added.stopsWrites(); {
-	case enrolled && stops:
-		v.notef("Warning: writes have stopped, because the cluster now needs the vote of %s, "+
-			"which cannot enroll without a quorum.\nTo undo the addition, "+adviceUndoAddition+
-			"Then start the new member with a token from 'muster ctl token create --for member'; it adds itself.\n",
-			added.name)
+	switch {
+	case added.stopsWrites(): // only under the name etcdctl
+		v.notef("Warning: writes have stopped, because the cluster now needs the vote of %s; "+
+			"'muster ctl doctor' prints the remedy.\n", added.name)
 	case enrolled:
 		v.noteMemberEnrollment(added)
-	case stops:
-		v.notef("Warning: writes stop until %s has started, because the cluster now needs its vote; "+
-			"--learner avoids that.\nIf it cannot be started, "+adviceUndoAddition, added.name)
-		fallthrough
-	default:
+	}
+	if !enrolled {
 		fmt.Fprint(v.err, added.advice())
 	}
 }

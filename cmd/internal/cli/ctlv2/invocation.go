@@ -19,6 +19,7 @@ import (
 // invocation is one run of a command.
 type invocation struct {
 	promptErr error // result of the last password prompt
+	asEtcdctl bool  // the program runs under the name etcdctl
 
 	g        *globals
 	in       io.Reader
@@ -33,7 +34,7 @@ type invocation struct {
 func (g *globals) run(fn func(context.Context, *invocation, []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		v := &invocation{g: g, in: cmd.InOrStdin(), out: cmd.OutOrStdout(), err: cmd.ErrOrStderr()}
-		v.lines = bufio.NewReader(v.in)
+		v.lines, v.asEtcdctl = bufio.NewReader(v.in), cmd.Root().Name() == "etcdctl"
 		ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt)
 		defer stop()
 		err := g.resolve()

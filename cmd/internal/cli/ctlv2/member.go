@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/cmd/internal/cli/ctlv2/client"
+	"github.com/musterhq/muster/internal/base/termescape"
 )
 
 func memberCommand(g *globals) *cobra.Command {
@@ -60,6 +61,11 @@ func listMembers(ctx context.Context, v *invocation, c *client.Client, _ []strin
 // addMember adds a member and prints the settings to start it with.
 func addMember(ctx context.Context, v *invocation, c *client.Client, args []string) error {
 	name := args[0]
+	if !v.asEtcdctl {
+		if err := checkSeveralVoters(ctx, c, name, args[1]); err != nil {
+			return err
+		}
+	}
 	added, err := c.AddMember(ctx, args[1])
 	if err != nil {
 		return err
@@ -80,6 +86,21 @@ func addMember(ctx context.Context, v *invocation, c *client.Client, args []stri
 	}
 	_, err = fmt.Fprintf(v.out, "\nETCD_NAME=%q\nETCD_INITIAL_CLUSTER=%q\nETCD_INITIAL_CLUSTER_STATE=\"existing\"\n", name, strings.Join(cluster, ","))
 	return err
+}
+
+// checkSeveralVoters returns an error if the cluster has only one voter. Adding a second one would
+// stop all writes until that has started. In a larger cluster, the members check the quorum.
+func checkSeveralVoters(ctx context.Context, c *client.Client, name, peerURL string) error {
+	voters, err := c.Voters(ctx)
+	if err != nil || len(voters) != 1 {
+		return err
+	}
+	word := termescape.ShellWord
+	args := termescape.WithFlags(termescape.ShellArgs(name), "--peer-urls="+word(peerURL), "--learner")
+	return plainError("%s was not added, because the cluster would need its vote for a quorum: start it with %s, "+
+		"or run %s, start it, and run 'muster ctl --api 3 member promote ID'", name,
+		termescape.Command("--join %s", word(strings.Join(voters[0].PeerURLs, ","))),
+		termescape.Command("muster ctl --api 3 member add %s", args))
 }
 
 func removeMember(ctx context.Context, v *invocation, c *client.Client, args []string) error {

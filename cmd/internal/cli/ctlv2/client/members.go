@@ -28,6 +28,28 @@ func (c *Client) Members(ctx context.Context) ([]Member, error) {
 	return list.Members, err
 }
 
+// Voters returns the members that are not learners. Only the v3 API tells them apart, so if its
+// gateway does not answer, all members count.
+func (c *Client) Voters(ctx context.Context) (voters []Member, _ error) {
+	var list struct {
+		Members []struct {
+			Name      string
+			PeerURLs  []string
+			IsLearner bool
+		}
+	}
+	r := request{method: http.MethodPost, path: "/v3/cluster/member/list"}
+	if c.call(ctx, r, struct{}{}, &list, http.StatusOK) != nil {
+		return c.Members(ctx)
+	}
+	for _, m := range list.Members {
+		if !m.IsLearner {
+			voters = append(voters, Member{Name: m.Name, PeerURLs: m.PeerURLs})
+		}
+	}
+	return voters, nil
+}
+
 // Leader returns the current leader.
 func (c *Client) Leader(ctx context.Context) (Member, error) {
 	var m Member

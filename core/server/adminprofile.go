@@ -57,7 +57,7 @@ func (s *Server) writeAdminProfile() error {
 		if n > maxProfiles {
 			return fmt.Errorf("cannot write the admin profile, because %s is in use or unreadable: set --admin-profile to another name or directory", first)
 		}
-		suffix = "-" + strconv.Itoa(n)
+		suffix = profileSuffix(n)
 		dir = first + suffix
 		use = s.classifyProfile(dir)
 	}
@@ -107,19 +107,20 @@ func (s *Server) moveProfileAside(dir string) error {
 		return fmt.Errorf("cannot move the previous profile aside: %w: "+
 			"set --admin-profile to another name or directory", err)
 	}
-
-	attrs := []any{"from", dir, "to", aside}
-	if s.cfg.managed.founding && !s.cfg.OwnAdminProfile {
-		attrs = append(attrs, "remedy", "this is a new, empty cluster; if you meant to start the previous one, "+
-			"stop this member, and start it with --data-dir set to the previous data directory, "+
-			"which by default is NAME.muster in the working directory of its first start")
-	}
-	s.log.Warn("moved the previous profile aside", attrs...)
+	s.log.Warn("moved the previous profile aside", "from", dir, "to", aside)
 	return nil
 }
 
 // maxProfiles bounds the search for an unused name.
 const maxProfiles = 100
+
+// profileSuffix returns what the nth choice for the admin profile's name adds to --admin-profile.
+func profileSuffix(n int) string {
+	if n == 1 {
+		return ""
+	}
+	return "-" + strconv.Itoa(n)
+}
 
 // A profileUse says what to do with the directory that the admin profile should go to.
 type profileUse int

@@ -34,18 +34,25 @@ func (s *Server) startCompaction(registry prometheus.Registerer) error {
 	s.insight.AnswerWith(s.answerCapacity)
 
 	switch {
-	case keep.Auto:
+	case keep.Auto, !s.cfg.setsRetention():
 		s.wg.Go(func() { s.compactUnderPressure(s.ctx) })
 	case keep != Retention{}:
 		s.wg.Go(func() { runCompactor(s.ctx, s.node, keep, s.log) })
-	case !s.cfg.retentionSet:
-		s.wg.Go(func() { s.compactUnderPressure(s.ctx) })
-		if s.cfg.recordsAutoCompaction() && s.isNewCluster() && !s.cfg.managed.founding {
-			s.wg.Go(func() { s.recordAutoCompaction(s.ctx) })
-		}
+	}
+	if s.cfg.recordsAutoCompaction() && s.isNewCluster() && !s.cfg.managed.founding {
+		// Readiness waits for this, because a restart would no longer find the cluster new.
+		recorded := make(chan struct{})
+		s.mounted = append(s.mounted, recorded)
+		s.wg.Go(func() {
+			defer close(recorded)
+			s.recordAutoCompaction(s.ctx)
+		})
 	}
 	return nil
 }
+
+// setsRetention reports whether the member has a retention of its own, which may be 0.
+func (c *Config) setsRetention() bool { return strings.TrimSpace(c.AutoCompactionRetention) != "" }
 
 // isNewCluster reports whether this member starts a cluster that has no retention of its own yet,
 // because it is empty or has etcd's data.
@@ -56,7 +63,7 @@ func (s *Server) isNewCluster() bool {
 
 // recordsAutoCompaction reports whether a new cluster gets "auto" as its default retention.
 func (c *Config) recordsAutoCompaction() bool {
-	return !c.retentionSet && isAuto(c.InitialAutoCompactionRetention)
+	return (!c.setsRetention() || isAuto(c.AutoCompactionRetention)) && isAuto(c.InitialAutoCompactionRetention)
 }
 
 // retentionInForce returns the compaction retention that this member uses when it is the leader.
@@ -68,7 +75,7 @@ func (s *Server) retentionInForce() string {
 		return keep.Period.String()
 	case keep.Revisions > 0:
 		return fmt.Sprintf("%d revisions", keep.Revisions)
-	case keep.Auto, !s.cfg.retentionSet && s.node.View().Settings.AutoCompaction > 0:
+	case keep.Auto, !s.cfg.setsRetention() && s.node.View().Settings.AutoCompaction > 0:
 		return retentionAuto
 	}
 	return "0"

@@ -84,16 +84,38 @@ func waitUntil(t *testing.T, what string, done func() bool) {
 	cluster.Eventually(t, 30*time.Second, 5*time.Millisecond, what, done)
 }
 
-const initialAuto = "MUSTER_INITIAL_AUTO_COMPACTION_RETENTION=auto"
+// initialNone creates a cluster that keeps all history, as a plain member of 0.9.0 does.
+const initialNone = "MUSTER_INITIAL_AUTO_COMPACTION_RETENTION=0"
+
+func TestANewClusterCompactsUnlessItIsToldOtherwise(t *testing.T) {
+	t.Parallel()
+	// The first start has the retention, and the second has none.
+	for retention, want := range map[string][2]string{
+		"": {"auto", "auto"}, "auto": {"auto", "auto"}, "0": {"0", "0"}, "1h": {"1h0m0s", "0"},
+	} {
+		cfg, _ := testConfig(t)
+		cfg.HeartbeatInterval, cfg.ElectionTimeout = 10*time.Millisecond, 100*time.Millisecond
+		var got [2]string
+		for i, value := range []string{retention, ""} {
+			cfg.AutoCompactionRetention = value
+			s := openReady(t, cfg)
+			got[i] = s.retentionInForce()
+			closeServer(t, s)
+		}
+		if got != want {
+			t.Errorf("with %q: got %q, want %q", retention, got, want)
+		}
+	}
+}
 
 func TestAnExistingStoreKeepsItsHistoryUntilAutoIsSetAndThenRecovers(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	s, put := smallStore(t, dir)
+	s, put := smallStore(t, dir, initialNone)
 	waitUntil(t, "the store to fill", func() bool { return errors.Is(put(), rpctypes.ErrNoSpace) })
 	closeServer(t, s)
 
-	s, put = smallStore(t, dir, initialAuto)
+	s, put = smallStore(t, dir)
 	if err := put(); !errors.Is(err, rpctypes.ErrNoSpace) || s.retentionInForce() != "0" || s.node.View().KV.CompactRev() > 0 {
 		t.Fatalf("after an upgrade: %v, retention %s, compacted at %d", err, s.retentionInForce(), s.node.View().KV.CompactRev())
 	}
@@ -109,7 +131,7 @@ func TestAnExistingStoreKeepsItsHistoryUntilAutoIsSetAndThenRecovers(t *testing.
 func TestANewClusterRemembersItsInitialRetention(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	s, _ := smallStore(t, dir, initialAuto)
+	s, _ := smallStore(t, dir)
 	waitUntil(t, "the retention to be recorded", func() bool { return s.retentionInForce() == "auto" })
 	closeServer(t, s)
 
@@ -123,7 +145,7 @@ func TestANewClusterRemembersItsInitialRetention(t *testing.T) {
 	}
 	closeServer(t, s)
 
-	s, _ = smallStore(t, dir, initialAuto, "MUSTER_AUTO_COMPACTION_RETENTION=0")
+	s, _ = smallStore(t, dir, "MUSTER_AUTO_COMPACTION_RETENTION=0")
 	if got := s.retentionInForce(); got != "0" {
 		t.Errorf("with an explicit 0 the retention is %s", got)
 	}
@@ -155,21 +177,21 @@ func initialMembers(t *testing.T, n int) func(i int, environ ...string) *Server 
 
 func TestTheInitialRetentionSurvivesRestartsBeforeTheFirstQuorum(t *testing.T) {
 	start := initialMembers(t, 2)
-	closeServer(t, start(0, initialAuto))
-	closeServer(t, start(1, initialAuto))
-	a, b := start(0, initialAuto), start(1, initialAuto)
+	closeServer(t, start(0))
+	closeServer(t, start(1))
+	a, b := start(0), start(1)
 	waitUntil(t, "the retention to be recorded", func() bool { return a.retentionInForce() == "auto" && b.retentionInForce() == "auto" })
 }
 
 func TestAnInitialMemberThatStartsLateLeavesTheRetentionAlone(t *testing.T) {
 	start := initialMembers(t, 3)
-	first, _ := start(0), start(1)
+	first, _ := start(0, initialNone), start(1, initialNone)
 	kv := pb.NewKVClient(client(t, first))
 	waitUntil(t, "a write", func() bool {
 		_, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
 		return err == nil
 	})
-	late := start(2, initialAuto)
+	late := start(2)
 	// Call this directly instead of relying on the background call, so that the test knows when it
 	// has finished.
 	late.recordAutoCompaction(t.Context())
@@ -183,7 +205,7 @@ func TestAnExistingEmptyClusterIsNotBootstrapping(t *testing.T) {
 	dir := t.TempDir()
 	s, _ := smallStore(t, dir)
 	closeServer(t, s)
-	if s, _ = smallStore(t, dir, initialAuto); s.node.Bootstrapping() {
+	if s, _ = smallStore(t, dir); s.node.Bootstrapping() {
 		t.Error("a member that has served counts as bootstrapping")
 	}
 }

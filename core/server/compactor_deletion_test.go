@@ -39,7 +39,7 @@ func TestDeletedKeysAreCompactedOnlyWhenTheirSpaceIsNeeded(t *testing.T) {
 func TestRaisingTheQuotaKeepsTheHistoryThatFitsInIt(t *testing.T) {
 	t.Parallel()
 	cfg, _ := testConfig(t)
-	cfg.QuotaBackendBytes = 4 << 20
+	cfg.QuotaBackendBytes, cfg.AutoCompactionRetention = 4<<20, "0"
 	s := openReady(t, cfg)
 	kv := pb.NewKVClient(client(t, s))
 	for range 7 {

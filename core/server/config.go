@@ -123,7 +123,8 @@ type Config struct {
 	WarningUnaryRequestDuration                 time.Duration
 	Metrics                                     string // "basic" or "extensive"
 	// InitialAutoCompactionRetention applies only if this member starts a new cluster, empty or with
-	// etcd's data. If the field is "auto", then "auto" becomes that cluster's default retention.
+	// etcd's data. If the field is "auto", as by default, "auto" becomes that cluster's retention
+	// for as long as AutoCompactionRetention is empty.
 	InitialAutoCompactionRetention string
 	// AuthToken is the type of token issued at login: "simple", or "jwt" followed by options.
 	AuthToken  string
@@ -151,7 +152,7 @@ type Config struct {
 
 	ignoredFlagErrs []error // invalid values of ignored flags
 
-	retentionSet bool // retention was set explicitly, even to 0
+	dataDirImplied bool // no setting names the data directory
 	// The channel filling is signalled when the store may need a compaction.
 	filling chan struct{}
 	// Open reads the limits on memory, unless a test has set them.
@@ -218,7 +219,6 @@ func Default() Config {
 		MaxPendingRequests:          20_000,
 		StrictReconfigCheck:         true,
 		AutoCompactionMode:          "periodic",
-		AutoCompactionRetention:     "0",
 		WatchProgressNotifyInterval: 10 * time.Minute,
 		WarningUnaryRequestDuration: 300 * time.Millisecond,
 		Metrics:                     "basic",
@@ -233,6 +233,8 @@ func Default() Config {
 		Founders:                    Founders{DialTimeout: 2 * time.Second, RequestTimeout: 5 * time.Second, Insecure: true},
 		LogRotation:                 config.DefaultLogRotation,
 		Traces:                      ops.TracesConfig{Collector: "localhost:4317", Service: "etcd"},
+
+		InitialAutoCompactionRetention: retentionAuto,
 	}
 }
 

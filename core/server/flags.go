@@ -47,7 +47,8 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) *Flags {
 	fs.Var(config.Word(&c.AutoCompactionMode), "auto-compaction-mode", "unit of --auto-compaction-retention: periodic (time) or revision")
 	fs.StringVar(&c.AutoCompactionRetention, "auto-compaction-retention", c.AutoCompactionRetention,
 		"how much key history to keep: 'auto' (as much as fits in the quota, in memory and on disk), "+
-			"a duration such as 30m, a number of hours, or a number of revisions in revision mode (0: keep all)")
+			"a duration such as 30m, a number of hours, or a number of revisions in revision mode "+
+			"(0: keep all; default: the cluster's initial retention)")
 	fs.StringVar(&c.InitialAutoCompactionRetention, "initial-auto-compaction-retention",
 		c.InitialAutoCompactionRetention,
 		"default --auto-compaction-retention to store in a new cluster that is empty or has etcd's data: "+
@@ -134,7 +135,7 @@ func (f *Flags) Resolve(environ []string) (warnings []string, err error) {
 		warnings = append(warnings, f.useLegacyDataDir(given)...)
 	}
 	f.cfg.setFlags = slices.DeleteFunc(slices.Clone(savedFlags), func(name string) bool { return !f.Given(name) })
-	f.cfg.retentionSet = f.Given("auto-compaction-retention")
+	f.cfg.dataDirImplied = f.cfg.DataDir == ""
 	f.cfg.Logged = f.ignoredFlagAttrs()
 	return append(warnings, f.ignoredFlagWarnings()...), errors.Join(errs...)
 }

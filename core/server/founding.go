@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/process/config"
 )
 
 // finishFounding performs the replicated steps of --init. Each step is safe to repeat. No client is
@@ -73,23 +75,24 @@ func (s *Server) Founded() (founded bool, adminProfile string) { return s.founde
 // They dial a member that is down five times a second.
 const survivorWait = 500 * time.Millisecond
 
-// checkNoSurvivors returns an error if a running cluster still counts on a member at this address.
-// Otherwise a member that lost its disk, and still has --init in its unit file, would create a
-// second cluster.
+// checkNoSurvivors returns an error if a running cluster still counts on a member at this address,
+// or if a stopped one has left its admin profile. Otherwise a member that lost its disk, and still
+// has --init in its unit file, would create a second cluster.
 func (s *Server) checkNoSurvivors(ctx context.Context) error {
 	evidence := s.cfg.survivorInProfile(ctx)
 	if evidence == "" {
 		evidence = s.awaitPeer(ctx)
 	}
 	if evidence == "" {
-		return ctx.Err()
+		return cmp.Or(ctx.Err(), s.cfg.checkNoAdminProfile())
 	}
-	return fmt.Errorf("--init: this address belongs or belonged to a member of a running cluster (%s), but %s holds no data: if that is the wrong directory, set --data-dir; "+
+	return config.Invalid(fmt.Errorf("--init: this address belongs or belonged to a member of a running cluster (%s), "+
+		"but %s holds no data: if that is the wrong directory, set --data-dir; "+
 		"if the data is lost, run %s and start with --enroll-file instead of --init; "+
-		"to create a new cluster, first stop the old members, "+
-		"or remove this member from them and set --admin-profile to another name",
+		"to create a new cluster, stop the old members or remove this member from them, "+
+		"and set --admin-profile to another name",
 		evidence, s.cfg.DataDir,
-		termescape.Command("muster ctl token create --for member --name %s", termescape.ShellWord(s.cfg.Name)))
+		termescape.Command("muster ctl token create --for member --name %s", termescape.ShellWord(s.cfg.Name))))
 }
 
 // awaitPeer describes the first machine that begins a TLS handshake on a peer listener within

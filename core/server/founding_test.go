@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/node"
+	"github.com/musterhq/muster/internal/process/config"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
@@ -114,10 +116,14 @@ func TestInitKeepsOtherClustersProfiles(t *testing.T) {
 	}
 	closeServer(t, s)
 
-	// The first cluster is created again at the same address.
+	// The first cluster is created again at the same address, for which its profile must go.
 	first.DataDir = t.TempDir()
-	requireFounded(t, openReady(t, first), first.AdminProfile)
-	if aside, _ := filepath.Glob(first.AdminProfile + ".old-*/client.key"); len(aside) != 1 {
-		t.Errorf("profiles moved aside: %v", aside)
+	if _, err := Open(t.Context(), first); !errors.Is(err, config.ErrInvalid) {
+		t.Fatalf("got %v, want a refusal", err)
 	}
+	if err := os.RemoveAll(first.AdminProfile); err != nil {
+		t.Fatal(err)
+	}
+	requireFounded(t, openReady(t, first), first.AdminProfile)
+	requireFounded(t, other, first.AdminProfile+"-2")
 }

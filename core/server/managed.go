@@ -79,6 +79,7 @@ func (c *Config) Prepare() error {
 		return nil
 	}
 	c.managed.prepared = true
+	c.dataDirImplied = c.DataDir == "" || c.dataDirImplied && c.DataDir == c.Name+".etcd"
 	hasKeyring, hasData := keyring.Exists(c.keyringDir()), c.hasData()
 	hasToken := c.EnrollFile != "" || c.EnrollToken != ""
 	saved, err := loadSettings(c.keyringDir())

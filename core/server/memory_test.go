@@ -63,7 +63,7 @@ func TestAStoreThatOutgrowsItsMemoryIsCompactedOnlyUnderAuto(t *testing.T) {
 	t.Parallel()
 	cfg, log := testConfig(t)
 	cfg.memory = memoryLimits{system: 8 << 30, process: 128 << 20} // for a store of 16 MiB
-	s := openWithEnv(t, cfg)
+	s := openWithEnv(t, cfg, initialNone)
 	kv := pb.NewKVClient(client(t, s))
 	for range 30 {
 		if _, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 1<<20)}); err != nil {
@@ -107,21 +107,21 @@ func TestOfRestoredClustersOnlyThoseFromEtcdGetTheInitialRetention(t *testing.T)
 		return cfg
 	}
 
-	s := openWithEnv(t, fromEtcd(), initialAuto)
+	s := openWithEnv(t, fromEtcd())
 	waitUntil(t, "the retention to be recorded", func() bool { return s.retentionInForce() == "auto" })
 	if quota := s.node.View().Settings.Quota; quota != 2<<30 {
 		t.Errorf("the restored cluster's quota is %d", quota)
 	}
 
 	served := fromEtcd()
-	s = openWithEnv(t, served, initialAuto, "MUSTER_AUTO_COMPACTION_RETENTION=0")
+	s = openWithEnv(t, served, "MUSTER_AUTO_COMPACTION_RETENTION=0")
 	closeServer(t, s)
 	restored, target := newMember()
 	if _, err := restore.State(t.Context(), target, s.node.View(), restore.Options{}); err != nil {
 		t.Fatal(err)
 	}
 	for name, cfg := range map[string]Config{"an earlier import": served, "Muster's own snapshot": restored} {
-		if s := openWithEnv(t, cfg, initialAuto); s.isNewCluster() || s.retentionInForce() != "0" {
+		if s := openWithEnv(t, cfg); s.isNewCluster() || s.retentionInForce() != "0" {
 			t.Errorf("%s does not keep its retention", name)
 		}
 	}

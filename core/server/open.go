@@ -51,6 +51,10 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	if err := cfg.CheckBootstrap(); err != nil {
 		return nil, config.Invalid(err)
 	}
+	// An admin profile alone is reported later, once it is known whether its cluster still runs.
+	if err := cfg.checkNoStoppedMember(); err != nil {
+		return nil, errors.Join(err, cfg.checkNoAdminProfile())
+	}
 	if !cfg.FoundsNow() {
 		for _, err := range cfg.bootstrapErrors() {
 			cfg.Logger.Warn("these settings would be rejected for a new cluster; continuing because the cluster already exists", "reason-and-remedy", strings.ReplaceAll(err.Error(), "\n", "; "))
@@ -59,7 +63,6 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	for _, w := range slices.Concat(cfg.managed.warnings, cfg.plaintextWarnings()) {
 		cfg.Logger.Warn(w)
 	}
-	cfg.warnOfNewDirectory()
 	cfg.warnOfLostProfile()
 	cfg.warnOfRoot()
 	s := &Server{cfg: cfg, log: cfg.Logger, machine: newMachineName(), clientsServed: make(chan struct{}), ready: make(chan struct{}), failed: make(chan struct{})}

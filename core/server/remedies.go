@@ -5,14 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"strings"
 
 	"github.com/musterhq/muster/core/node"
-	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/internal/base/termescape"
-	"github.com/musterhq/muster/internal/files/vfs"
 	"github.com/musterhq/muster/internal/identity/profile"
 )
 
@@ -105,31 +102,8 @@ func (c *Config) joinSteps() string {
 		return aside + "save a token from `muster ctl token create --for member` as FILE, and run " +
 			c.startCommand("--name NAME --enroll-file FILE") + " with a name that no member has"
 	}
-	return aside + "run `muster ctl member add NAME --peer-urls=URL` with a new name and this machine's peer URL, " +
-		"and start with the settings that it prints"
-}
-
-// warnOfNewDirectory warns if the member bootstraps a cluster beside a default data directory that
-// holds data and is not in use. Adding or omitting --name is enough to cause that.
-func (c *Config) warnOfNewDirectory() {
-	if !c.FoundsNow() {
-		return
-	}
-
-	initial, _ := parseCluster(c.InitialCluster) // Validate has checked it
-	parent := filepath.Dir(c.dataDir())
-	entries, _ := os.ReadDir(parent) // none on failure
-	for _, e := range entries {
-		name, isDefault := strings.CutSuffix(e.Name(), ".muster")
-		isPeer := name != c.Name && len(initial) > 1 && initial[name] != nil
-		used := filepath.Join(parent, e.Name())
-		if !isDefault || isPeer || !datadir.HasMember(vfs.OS(), used) || datadir.InUse(vfs.OS(), used) {
-			continue
-		}
-		c.Logger.Warn("starting with a new, empty data directory, although "+used+" holds a member's data",
-			"data-dir", c.dataDir(),
-			"remedy", "to use that data instead, stop this member, and start it with --data-dir "+pathWord(used))
-	}
+	return aside + "run `muster ctl member add NAME --peer-urls=URL --learner` with a new name " +
+		"and this machine's peer URL, start with the settings that it prints, and run `muster ctl member promote ID`"
 }
 
 // warnOfLostProfile warns if the admin profile that this member wrote is gone.

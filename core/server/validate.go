@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -195,7 +196,7 @@ type Retention struct {
 }
 
 func (c *Config) retention() (r Retention, err error) {
-	text := strings.TrimSpace(c.AutoCompactionRetention)
+	text := cmp.Or(strings.TrimSpace(c.AutoCompactionRetention), "0")
 	n, numErr := strconv.ParseInt(text, 10, 64)
 	if initial := strings.TrimSpace(c.InitialAutoCompactionRetention); initial != "" && initial != "0" && !isAuto(initial) {
 		return r, fmt.Errorf("--initial-auto-compaction-retention: %q is neither auto nor 0: for any other retention, use --auto-compaction-retention", initial)

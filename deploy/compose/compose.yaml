@@ -12,7 +12,6 @@ x-environment: &environment
   MUSTER_ALLOW_INSECURE: "true"
   MUSTER_LISTEN_CLIENT_URLS: http://0.0.0.0:2379
   MUSTER_LISTEN_PEER_URLS: http://0.0.0.0:2380
-  MUSTER_INITIAL_AUTO_COMPACTION_RETENTION: auto
   MUSTER_INITIAL_CLUSTER: m1=http://m1:2380,m2=http://m2:2380,m3=http://m3:2380
 
 services:

@@ -59,7 +59,7 @@ func (r *release) image(stage string) (platformImage, error) {
 		User:         user,
 		Entrypoint:   []string{"/usr/bin/muster"},
 		Cmd:          []string{"server"},
-		Env:          []string{"PATH=/usr/bin", "MUSTER_DATA_DIR=/var/lib/muster/data", "MUSTER_INITIAL_AUTO_COMPACTION_RETENTION=auto"},
+		Env:          []string{"PATH=/usr/bin", "MUSTER_DATA_DIR=/var/lib/muster/data"},
 		WorkingDir:   "/var/lib/muster",
 		Volumes:      map[string]struct{}{"/var/lib/muster": {}},
 		ExposedPorts: map[string]struct{}{"2379/tcp": {}, "2380/tcp": {}, "8600/tcp": {}, "8600/udp": {}},

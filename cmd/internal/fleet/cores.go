@@ -41,6 +41,5 @@ func (f *fleet) addServer(c *child) {
 	}
 	if f.memories != nil {
 		c.args = f.memories[len(f.servers)-1].Command(c.args...)
-		c.env = append(c.env, "MUSTER_INITIAL_AUTO_COMPACTION_RETENTION=auto") // as in the systemd unit
 	}
 }

@@ -8,6 +8,7 @@ import (
 func TestTheRemedyForAnUnstartedMemberNeedsNoLostQuorum(t *testing.T) {
 	unstarted := func(name string) fault { return all(down(name), on(name, func(m *Member) { m.Name = "" })) }
 	second := all(size(2), unstarted("b"), leaderless("a"))
+	copied := func(e *Exam) { e.Strays = []Stray{{Related: true}} }
 	managed := on("a", func(m *Member) { m.Certificates = []Certificate{{Managed: true, NotAfter: now.Add(99 * day)}} })
 
 	for name, c := range (rules{
@@ -17,7 +18,7 @@ func TestTheRemedyForAnUnstartedMemberNeedsNoLostQuorum(t *testing.T) {
 		"it would have to enroll": {all(second, managed), "never_started_recover"},
 		"another may be cut off":  {all(unstarted("c"), down("b"), leaderless("a")), "never_started_others"},
 		"a learner":               {all(size(4), learner("d"), unstarted("d"), down("bc")), "never_started_others"},
-		"two clusters":            {all(second, func(e *Exam) { e.Former = &Former{} }), "two_clusters_first"},
+		"two clusters":            {all(second, copied), "two_clusters_first"},
 	}) {
 		e := healthy(3)
 		c.fault(e)

@@ -51,7 +51,6 @@ import (
 type Exam struct {
 	Members []*Member
 	Strays  []Stray
-	Former  *Former   // nil if none was found
 	Now     time.Time // by the clock that certificates use
 	// Inside is set if a member collected the facts from its peers. In that case the client URLs
 	// were not tested.
@@ -163,7 +162,6 @@ func (e *Exam) Diagnose() (phrase.Phrase, []Trouble) {
 
 	// Advice to start, replace or reconnect a member would favour one of two clusters.
 	e.checkTwoClusters(withRemedy("two_clusters"))
-	e.checkFormer(add)
 	own := e.withoutOtherCluster()
 	addMembership, addUnstarted := add, withRemedy(own.unstartedRemedy())
 	if len(troubles) > 0 {

@@ -7,7 +7,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/node"
-	"github.com/musterhq/muster/internal/base/termescape"
 )
 
 // TwoClusters returns the errors in a member's status that report a second cluster.
@@ -63,20 +62,5 @@ func (e *Exam) checkTwoClusters(add report) {
 		if s.isRelated() {
 			add("two_clusters_endpoint", "endpoint", s.Endpoint)
 		}
-	}
-}
-
-// A Former is a running cluster whose admin profile was moved aside for that of the examined one.
-type Former struct {
-	Endpoint        string // where one of its members answers
-	Profile         string // the value of --profile that selects its profile
-	Dir, CurrentDir string // where that profile is, and where it was
-}
-
-func (e *Exam) checkFormer(add report) {
-	if f := e.Former; f != nil {
-		add("two_clusters_profile", "endpoint", f.Endpoint, "profile", termescape.ShellWord(f.Profile),
-			"old", termescape.ShellWord(f.Dir), "current", termescape.ShellWord(f.CurrentDir),
-			"unused", termescape.ShellWord(f.Dir+".replaced"))
 	}
 }

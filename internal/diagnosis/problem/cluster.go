@@ -14,7 +14,7 @@ import (
 var (
 	criticalTroubles = []string{
 		"no_quorum", "no_leader", "corrupt", "diverged", "two_clusters", "two_clusters_member", "two_clusters_endpoint",
-		"two_clusters_profile", "no_space", "no_space_auto", "full_disk", "certificate_expired", "managed_expired",
+		"no_space", "no_space_auto", "full_disk", "certificate_expired", "managed_expired",
 	}
 	quotaTroubles = []string{"no_space", "no_space_auto", "quota", "quota_live", "quota_history"}
 )

@@ -28,13 +28,14 @@ func awaitPrinted(t *testing.T, sh *paste.Shell, line, want string) (out string)
 	return out
 }
 
-// addUnstartedVoter adds a second voter to a cluster of one, and returns doctor's report.
+// addUnstartedVoter adds a second voter to a cluster of one, as etcdctl may, and returns doctor's
+// report.
 func addUnstartedVoter(t *testing.T, sh *paste.Shell, peerURL string) (report string) {
 	t.Helper()
 	sh.Run(t, "muster ctl put greeting hello")
-	warning := sh.Run(t, "muster ctl member add second --peer-urls "+peerURL)
+	sh.Run(t, `ln -s "$(command -v muster)" etcdctl`)
+	wantText(t, sh.Run(t, "./etcdctl member add second --peer-urls "+peerURL), "Warning: writes have stopped")
 	report = awaitPrinted(t, sh, "muster ctl doctor", "has never been started")
-	wantText(t, warning, "Warning: writes", "\n  "+paste.Command(t, report, "cluster recover --data-dir")+"\n")
 	if strings.Contains(report, "member remove") {
 		t.Errorf("doctor advises a removal without a quorum:\n%s", report)
 	}
@@ -106,46 +107,6 @@ func TestDoctorTellsAnUnstartedLearnerOfASecureClusterToEnroll(t *testing.T) {
 	server := paste.Command(t, report, "muster server", "FILE", "token", "NEW-DIR", "data", "NAME", "second")
 	sh.Start(t, server+" --dns-listen= "+strings.Join(slices.Concat(listenFlags(m)[1:], cluster.FastElections), " "))
 	awaitPrinted(t, sh, "muster ctl doctor", "All is well: 2 members")
-}
-
-func TestDoctorFindsTheClusterThatAnInitOnAnUnmountedDiskReplaced(t *testing.T) {
-	t.Parallel()
-	c := startManaged(t, 3)
-	first, sh := c.Members[0], c.adminShell(t)
-	usual := append(listenFlags(first), "--init="+first.Client)
-	sh.Run(t, "muster ctl put greeting hello")
-	eventually(t, "all members vote", func() bool { return strings.Count(c.Ctl(t, "member", "list"), "false") == 3 })
-	sh.Run(t, "muster ctl profile renew")
-
-	for _, m := range c.Members {
-		m.Kill()
-	}
-	sh.Run(t, "mv "+first.Dir+" unmounted")
-	c.Launch(t, first, usual...)
-	awaitPrinted(t, sh, "muster ctl put stray value", "OK")
-
-	// One previous address refuses connections, and the other belongs to an unrelated cluster.
-	other, stranger := newManaged(t), c.Members[1]
-	m := other.NewMember(t)
-	m.Client = stranger.Client
-	other.Launch(t, m, append(listenFlags(m), "--init="+m.Client)...)
-	m.AwaitReady(t)
-	sh.Run(t, "muster ctl doctor")
-	m.Stop(t)
-
-	for _, m := range c.Members[1:] {
-		c.Launch(t, m)
-	}
-	report := awaitPrinted(t, sh, "muster ctl doctor || echo failed", "There are two clusters")
-	wantText(t, report, "failed")
-	awaitPrinted(t, sh, paste.Command(t, report, "muster ctl --profile"), c.Members[2].Peer)
-
-	first.Stop(t)
-	sh.Run(t, paste.Command(t, report, "mv "))
-	sh.Run(t, "rm -r "+first.Dir+" && mv unmounted "+first.Dir)
-	c.Launch(t, first, usual...)
-	requireGreetingAndWrites(t, sh)
-	awaitPrinted(t, sh, "muster ctl doctor", "All is well: 3 members")
 }
 
 func TestCtlTellsTheOnlyAdministratorHowToReplaceALostProfile(t *testing.T) {

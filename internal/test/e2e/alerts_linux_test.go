@@ -345,7 +345,7 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 		return []string{"MusterSpaceLow", "MusterSpaceGone"}
 	},
 	"history that outgrows the memory": func(t *testing.T, watch func(...*Member)) []string {
-		m := newMember(t, "m1", "--quota-backend-bytes=80000000")
+		m := newMember(t, "m1", "--quota-backend-bytes=80000000", "--auto-compaction-retention=0")
 		m.Env = append(m.Env, "GOMEMLIMIT=64MiB")
 		m.Start(t)
 		watch(m)

@@ -49,7 +49,7 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 	v := newVolume(t, "400m")
 	m3.Dir = filepath.Join(v.Dir, "data")
 	for _, m := range c.Members {
-		m.Args = append(m.Args, "--quota-backend-bytes=2000000")
+		m.Args = append(m.Args, "--quota-backend-bytes=2000000", "--auto-compaction-retention=0")
 		m.Launch(t)
 	}
 	for _, m := range c.Members {

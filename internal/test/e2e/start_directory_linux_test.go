@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/paste"
 )
 
-func TestAdviceLeadsBackToARestoredDirectoryAndItsProfile(t *testing.T) {
+func TestAdviceLeadsBackToARestoredDirectory(t *testing.T) {
 	t.Parallel()
 	cluster.WithNetwork(t, "", func(p *cluster.Production) {
 		m := p.AddHost("m1", "10.0.0.1")
@@ -25,17 +25,10 @@ func TestAdviceLeadsBackToARestoredDirectoryAndItsProfile(t *testing.T) {
 			t.Errorf("the restore advises %q, and the import %q", other, start)
 		}
 
-		serveWith(m, "muster server --init 10.0.0.1")
-		awaitNextSteps(t, m)
-		if !strings.Contains(m.Log(), "start it with --data-dir "+m.Path("home/m1.muster")) {
-			t.Errorf("the restored directory is not pointed out:\n%s", m.Log())
-		}
-		wantText(t, m.Log(), "this is a new, empty cluster")
+		advice := refusedStart(t, m, "muster server --init 10.0.0.1")
+		wantText(t, advice, "--data-dir "+m.Path("home/m1.muster"), "belongs to an existing cluster")
 
 		serveWith(m, start+" --init 10.0.0.1")
-		advice := m.Await("muster ctl get greeting --command-timeout 1s 2>&1 | grep 'put it back'")
-		m.Await(paste.Command(t, advice, "muster ctl --profile"))
-		m.Run(paste.Command(t, advice, "mv "))
 		requireGreeting(t, m, "")
 	})
 }
@@ -57,34 +50,6 @@ func TestAMemberTakesItsProfileBackFromACopy(t *testing.T) {
 		m.Run("muster ctl put greeting again")
 		wantText(t, m.Run("muster ctl --endpoints 10.0.0.1:2379 get greeting"), "again")
 	})
-}
-
-func TestOnlyANewClusterIsWarnedOfAnIdleDirectory(t *testing.T) {
-	t.Parallel()
-	sh := paste.NewShell(t, muster)
-	client, peer := cluster.FreeAddr(t), "http://"+cluster.FreeAddr(t)
-	server := func(client, peer, flags string) string {
-		return "muster server --dns-listen= --listen-client-urls http://" + client +
-			" --listen-peer-urls " + peer + " " + flags
-	}
-	warns := func(peer, flags string) bool {
-		d := sh.Start(t, server(cluster.FreeAddr(t), peer, flags))
-		d.Await(t, waitTimeout, "starting a member")
-		return strings.Contains(d.Log(), "default.muster holds")
-	}
-	first := sh.Start(t, server(client, peer, ""))
-	first.Await(t, waitTimeout, cluster.ReadyLine)
-	if warns("http://"+cluster.FreeAddr(t), "--name second") {
-		t.Error("a new cluster is warned of a running member's directory")
-	}
-
-	first.Terminate(t, waitTimeout)
-	if warns("http://"+cluster.FreeAddr(t), "--name joiner --join "+peer) {
-		t.Error("a member that joins is warned")
-	}
-	if !warns("http://"+cluster.FreeAddr(t), "--name third") {
-		t.Error("a new cluster is not warned of an idle directory")
-	}
 }
 
 func TestDoctorTellsACopyOfAMemberFromItsSecondAddress(t *testing.T) {

@@ -125,9 +125,7 @@ func fullQuota(w *world) {
 	key, filler := "filler", strings.Repeat("x", quota/32)
 	w.local.do("fill the store", func(ctx context.Context, admin *clientv3.Client) (err error) {
 		for err == nil {
-			if w.enrolled() {
-				key += "+" // automatic compaction would discard the earlier values of one key
-			}
+			key += "+" // automatic compaction would discard the earlier values of one key
 			_, err = admin.Put(ctx, key, filler)
 		}
 		return except(err, rpctypes.ErrNoSpace)

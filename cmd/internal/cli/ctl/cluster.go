@@ -88,7 +88,8 @@ they would continue as the old cluster. With empty data directories they can joi
 			switch {
 			case len(s.Others) == 0:
 			case !keyring.Exists(keyring.Dir(dir)):
-				v.notef("Note: unless they have --join, add each of them with 'muster ctl member add' first.\n")
+				v.notef("Note: unless they have --join, add each of them with " +
+					"'muster ctl member add --learner' first, and promote it once it runs.\n")
 			default:
 				v.notef("Note: each of them needs a token from 'muster ctl token create --for member --name NAME'. On the member that created the cluster, the token replaces --init.\n")
 			}

@@ -61,7 +61,6 @@ func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
 	for i, endpoint := range v.g.endpoints {
 		wg.Go(func() { strays[i], detours[i], hasLeader[i] = x.examineEndpoint(ctx, list, endpoint) })
 	}
-	wg.Go(func() { e.Former = x.findFormer(ctx) })
 	wg.Wait()
 	stop()
 	writer.Wait()

@@ -115,9 +115,6 @@ func report(cmd *cobra.Command, g *globals, err error) error {
 		hint = g.enrollAdvice(cmd.Context(), g.endpoints...)
 	}
 	if hint == "" && errors.Is(err, sdk.ErrUnavailable) {
-		hint = g.predecessorAdvice(cmd.Context())
-	}
-	if hint == "" && errors.Is(err, sdk.ErrUnavailable) {
 		hint = g.startupHint(cmd.Context())
 	}
 	if hint == "" {

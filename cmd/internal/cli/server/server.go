@@ -200,8 +200,9 @@ func addFlags(cfg *server.Config, p *member.Parts, fs *pflag.FlagSet) *server.Fl
 	return flags
 }
 
-// applyEtcdDefaults selects etcd's default data directory and relaxes the security checks to match
-// etcd. It returns warnings for the settings that `muster server` would have rejected.
+// applyEtcdDefaults selects etcd's default data directory and retention, and relaxes the security
+// checks to match etcd. It returns warnings for the settings that `muster server` would have
+// rejected.
 func applyEtcdDefaults(cfg *server.Config, flags *server.Flags) (warnings []string) {
 	if !flags.Given("allow-insecure") {
 		cfg.AllowInsecure = true
@@ -211,6 +212,9 @@ func applyEtcdDefaults(cfg *server.Config, flags *server.Flags) (warnings []stri
 		}
 	}
 	cfg.TolerateUnusedClientAuth = true
+	if !flags.Given("initial-auto-compaction-retention") {
+		cfg.InitialAutoCompactionRetention = "" // only --init then chooses auto
+	}
 	if !flags.Given("data-dir") {
 		cfg.DataDir = cfg.Name + ".etcd"
 	}

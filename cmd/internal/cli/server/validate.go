@@ -26,7 +26,7 @@ const unitDir = "/var/lib/muster"
 
 // unitEnvironment holds the variables that the packaged unit sets before it reads unitFile.
 var unitEnvironment = []string{
-	"MUSTER_DATA_DIR=/var/lib/muster/data", "MUSTER_INITIAL_AUTO_COMPACTION_RETENTION=auto", "MUSTER_ADMIN_PROFILE=/var/lib/muster/profile",
+	"MUSTER_DATA_DIR=/var/lib/muster/data", "MUSTER_ADMIN_PROFILE=/var/lib/muster/profile",
 }
 
 func validateCommand() *cobra.Command {
@@ -76,7 +76,7 @@ that the member may not use. For a YAML file, use --config-file.`,
 			}
 			errs = append(errs, checkHost(&host, &cfg, dns), cfg.CheckKeys(), parts.CheckDNS())
 			if !parts.Rendezvous.Enroll { // such a cluster always authenticates its clients
-				errs = append(errs, cfg.CheckBootstrap())
+				errs = append(errs, cfg.CheckBootstrap(), cfg.CheckEmptyStart())
 			}
 		}
 		for _, w := range warnings {

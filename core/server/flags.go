@@ -111,6 +111,7 @@ func (f *Flags) Resolve(environ []string) (warnings []string, err error) {
 	prefixes := []string{config.Prefix, "ETCD_"}
 	lookup := config.Prefixed(env.Get, prefixes...)
 	given := map[string]bool{}
+	variables := config.Variables{Flags: f.set, Prefixes: prefixes, Settled: []string{"version"}}
 	var errs []error
 	if f.set.Changed(enrollTokenFlag) {
 		errs = append(errs, errTokenAsFlag)
@@ -119,7 +120,11 @@ func (f *Flags) Resolve(environ []string) (warnings []string, err error) {
 		_, value := lookup(fl.Name)
 		given[fl.Name] = fl.Changed || value != ""
 		err := config.BindFlag(f.set, fl, lookup)
-		if _, ok := fl.Value.(*ignoredFlag); ok && err != nil {
+		_, isIgnored := fl.Value.(*ignoredFlag)
+		if isIgnored {
+			variables.Settled = append(variables.Settled, fl.Name)
+		}
+		if isIgnored && err != nil {
 			// Some flags are accepted but ignored. An invalid value for such a flag is fatal only
 			// when bootstrapping a cluster.
 			f.cfg.ignoredFlagErrs = append(f.cfg.ignoredFlagErrs, err)
@@ -134,6 +139,7 @@ func (f *Flags) Resolve(environ []string) (warnings []string, err error) {
 		errs = append(errs, f.readFile(given))
 		warnings = append(warnings, f.useLegacyDataDir(given)...)
 	}
+	errs = append(errs, variables.Check(env))
 	f.cfg.setFlags = slices.DeleteFunc(slices.Clone(savedFlags), func(name string) bool { return !f.Given(name) })
 	f.cfg.dataDirImplied = f.cfg.DataDir == ""
 	f.cfg.Logged = f.ignoredFlagAttrs()

@@ -53,6 +53,11 @@ func TestOnlyAPermanentFaultAfterTheBootFailsTheUnit(t *testing.T) {
 		{"muster", "MUSTER_LOG_LEVEL=loud", "running", "loud", 78},
 		{"muster", holdAt(lowHold), "running", "too low", 78},
 		{"muster", "MUSTER_LISTEN_CLIENT_URLS=http://" + busy.Addr().String(), "running", "in use", 78},
+		{"muster", "MUSTER_WALDIR=wal", "running", "rename it to MUSTER_WAL_DIR", 78},
+		{"muster", "MUSTER_NAME=m1 # first", "running", "ends in a comment", 78},
+		{"muster-agent", "MUSTER_NODENAME=h1", "running", "rename it to MUSTER_NODE_NAME", 78},
+		{"muster-agent", "MUSTER_NODE_NAME=“h1”", "running", "typographic quote", 78},
+		{"muster-backup", "MUSTER_BACKUP_RETAINS=1d", "running", "rename it to MUSTER_BACKUP_RETAIN", 78},
 		{"muster-backup", "MUSTER_BACKUP_RETAIN=long", "running", "long", 78},
 	} {
 		h := newUnitHost(t)

@@ -150,20 +150,6 @@ on loopback without TLS then logs only warnings, unless a --log flag is given.`,
 // resolve completes the settings from the environment, the configuration file and the data
 // directory, and checks them. It changes no file.
 func resolve(cfg *server.Config, parts *member.Parts, flags *server.Flags, environ []string) (warnings []string, err error) {
-	// A comment may be the cause of any error below. The value is not quoted, because it may be a token.
-	var comments []string
-	for _, name := range config.ParseEnv(environ).Commented(config.Prefix, "ETCD_") {
-		comments = append(comments, name+" seems to end in a comment, which counts as a part of its value: "+
-			"put the comment on a line of its own")
-	}
-	defer func() {
-		if err == nil {
-			warnings = append(warnings, comments...)
-		} else if len(comments) > 0 {
-			err = errors.Join(errors.New(strings.Join(comments, "\n")), err)
-		}
-	}()
-
 	if warnings, err = flags.Resolve(environ); err != nil {
 		return nil, err
 	}

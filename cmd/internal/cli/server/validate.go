@@ -50,7 +50,10 @@ that the member may not use. For a YAML file, use --config-file.`,
 			args = []string{unitFile}
 		}
 		var host config.HostCheck
-		environ, source := os.Environ(), ""
+		environ, source := slices.DeleteFunc(os.Environ(), func(variable string) bool {
+			name, _, _ := strings.Cut(variable, "=")
+			return config.IsForClients(name)
+		}), ""
 		if len(args) > 0 {
 			inFile, err := systemd.ReadEnvironmentFile(args[0])
 			if err != nil {

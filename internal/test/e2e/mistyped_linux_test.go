@@ -1,0 +1,130 @@
+package e2e
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/paste"
+	"github.com/musterhq/muster/internal/testutil/prereq"
+)
+
+// refuses runs a command that must fail with a text in its error.
+func refuses(t *testing.T, sh *paste.Shell, command, want string) {
+	t.Helper()
+	if out, err := sh.Try(t, command+" 2>&1"); err == nil || !strings.Contains(out, want) {
+		t.Errorf("%s: got %v; want %q in:\n%s", command, err, want, out)
+	}
+}
+
+func TestAMemberWithAMistypedDataDirFindsItsDataAfterTheRemedy(t *testing.T) {
+	t.Parallel()
+	sh, addr := paste.NewShell(t, muster), freePort(t)
+	server := "muster server --config-file m.yaml --dns-listen= --listen-client-urls http://" + addr +
+		" --listen-peer-urls http://" + freePort(t)
+	// serve starts the member, runs a command of ctl, and stops the member.
+	serve := func(settings, command string) string {
+		return sh.Run(t, settings+" "+server+" >/dev/null 2>&1 & muster ctl --command-timeout 60s --endpoints "+addr+
+			" "+command+"; kill $!; wait $! 2>/dev/null; true")
+	}
+	serve(": >m.yaml; MUSTER_DATA_DIR=data", "put k hello")
+
+	for _, c := range []struct{ mistake, remedy, corrected string }{
+		{"MUSTER_DATADIR=data", "rename it to MUSTER_DATA_DIR", "MUSTER_DATA_DIR=data"},
+		{"ETCD_DATA_DIR='data # fast'", "put the comment on its own line", "# fast\nETCD_DATA_DIR=data"},
+		{"echo 'data-dir: “data”' >m.yaml;", "remove the quotes", "echo 'data-dir: data' >m.yaml;"},
+	} {
+		const list = "ls -AlR --full-time -I m.yaml"
+		before := sh.Run(t, list)
+		refuses(t, sh, c.mistake+" timeout 20 "+server, c.remedy)
+		refuses(t, sh, c.mistake+" muster server validate --config-file m.yaml", c.remedy)
+		if after := sh.Run(t, list); after != before {
+			t.Errorf("%s changed the files from\n%s\nto\n%s", c.mistake, before, after)
+		}
+		if got := serve(c.corrected, "get k"); !strings.Contains(got, "hello") {
+			t.Errorf("%s: got %q", c.corrected, got)
+		}
+	}
+}
+
+func TestEveryProgramRefusesMistypedSettings(t *testing.T) {
+	t.Parallel()
+	sh, addr := paste.NewShell(t, muster), startCluster(t, 1).Members[0].Client
+	const run = " timeout 20 muster "
+	apply := func(roles string) string {
+		return "printf 'version: 1\\nroles: {r: " + roles + "}\\nend: true' |" + run + "ctl apply - --endpoints " + addr
+	}
+	for command, want := range map[string]string{
+		"ETCDCTL_ENDPOINT=" + addr + run + "ctl get k":                         "rename it to ETCDCTL_ENDPOINTS",
+		"MUSTER_ENDPOINT=" + addr + run + "ctl get k":                          "rename it to MUSTER_ENDPOINTS",
+		"ETCDCTL_USERNAM=a" + run + "ctl --api 2 --endpoints " + addr + " ls":  "rename it to ETCDCTL_USERNAME",
+		"MUSTER_ENDPOINT=" + addr + run + "agent validate --service web":       "rename it to MUSTER_ENDPOINTS",
+		"MUSTER_LOGLEVEL=warn" + run + "dns --endpoints " + addr:               "rename it to MUSTER_LOG_LEVEL",
+		"MUSTER_LINK_DATADIR=d" + run + "link eu --endpoints " + addr:          "rename it to MUSTER_LINK_DATA_DIR",
+		"MUSTER_BACKUP_TO='b # disk'" + run + "backup run --endpoints " + addr: "ends in a comment",
+
+		"MUSTER_LOGLEVEL=warn" + run + "registrar run --name w --worker --endpoints " + addr: "MUSTER_LOG_LEVEL",
+
+		"echo 'pin: web，db' >a.yaml;" + run + "agent validate a.yaml":                           "full-width comma",
+		"echo 'services: [{name: “w”}]' >r;" + run + "registrar --config r --endpoints " + addr: "typographic",
+
+		apply("{read: [/a/，/b/]}"):                                       "full-width comma",
+		apply("{permissions: [{type: read, key: “/a/”, prefix: true}]}"): "typographic quote",
+	} {
+		refuses(t, sh, command, want)
+	}
+
+	sh.Run(t, "ETCDCTL_ENDPOINTS="+addr+" muster ctl get k")
+	sh.Run(t, "MUSTER_KEYS=http://"+addr+" MUSTER_ENDPOINT=x muster agent validate --endpoints "+addr)
+	sh.Run(t, "ln -s "+muster+" etcdctl; ETCDCTL_DIALTIMEOUT=1s ./etcdctl get k --endpoints "+addr)
+}
+
+func TestArgumentsAreNotDroppedOrReinterpreted(t *testing.T) {
+	t.Parallel()
+	sh, addr := paste.NewShell(t, muster), startCluster(t, 1).Members[0].Client
+	run := "ETCDCTL_ENDPOINTS=" + addr + " timeout 20 "
+	for command, want := range map[string]string{
+		"ctl queue put q </dev/null":                "standard input is empty",
+		"ctl topic publish t </dev/null":            "standard input is empty",
+		"ctl topic subscribe t --cursor ''":         "--cursor is empty",
+		"registrar run --name w --worker --tag a,b": "use --tag a --tag b",
+	} {
+		refuses(t, sh, run+"muster "+command, want)
+	}
+	if got := sh.Run(t, run+`muster ctl topic publish t ""`); strings.TrimSpace(got) != "1" {
+		t.Errorf("the empty message is number %q; want 1", got)
+	}
+
+	const show = "muster ctl get e/ --prefix --print-value-only"
+	if got := sh.Run(t, run+"muster ctl elect e -- "+show); !strings.Contains(got, must[string](t)(os.Hostname())) {
+		t.Errorf("the command printed %q; want the host's name", got)
+	}
+	sh.Run(t, "ln -s "+muster+" etcdctl")
+	sh.Start(t, "./etcdctl --endpoints "+addr+" elect f -- my-value").Await(t, waitTimeout, "my-value")
+	sh.Start(t, "muster ctl --endpoints "+addr+" elect g -- -my-value").Await(t, waitTimeout, "-my-value")
+}
+
+func TestNodeThrowsOnUnknownOptions(t *testing.T) {
+	t.Parallel()
+	prereq.Programs(t, "node")
+	script := `import assert from 'node:assert'
+import { Client } from '` + must[string](t)(filepath.Abs("../../../sdk/node/muster.mjs")) + `'
+const c = new Client(), job = () => {}
+for (const options of [{ dedup_id: 'a' }, 30]) {
+  for (const call of [
+    () => new Client(options), () => c.request('GET', '/health', options), () => c.watch('k', options).next(),
+    () => c.config('k', job, options), () => c.lock('l', job, options), () => c.put('q', 'v', options),
+    () => c.work('q', job, options), () => c.publish('t', 'v', options), () => c.subscribe('t', job, options),
+  ]) await assert.rejects(async () => call(), /TypeError: (unknown option dedup_id|the options must be)/, String(call))
+}
+await assert.rejects(c.lookup('web', { port: 'http' }), TypeError)
+for (const check of [false, true]) {
+  await assert.rejects(c.register('web', 'a', '127.0.0.1', 80, { check, tag: 'a' }), /tag/)
+}`
+	h := newScriptHost(t)
+	node := h.start(h.agentURL, "node", "--input-type=module", "--eval", script)
+	if !node.Wait(t, waitTimeout).Success() {
+		t.Error(node.Log())
+	}
+}

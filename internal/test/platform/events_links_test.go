@@ -76,12 +76,13 @@ func sourceRestored(w *world) {
 	w.setHealthy(remote[1], false)
 	w.changeKey(w.remote)
 	w.check()
+	w.link.held = w.keys[remoteKey]
 	restore()
 	acceptSource(w)
 }
 
 // acceptSource is called after the link's source cluster was restored or replaced. In that state
-// the link postpones deletes. The function checks that answers are still correct, and then accepts
+// the link holds keys and postpones deletes. The function checks the answers, and then accepts
 // the new source with --accept-source, as the documentation describes.
 func acceptSource(w *world) {
 	w.link.holding = true
@@ -96,6 +97,7 @@ func acceptSource(w *world) {
 
 // sourceReplaced bootstraps the other data centre again, with the same flags and instances.
 func sourceReplaced(w *world) {
+	w.link.held = w.keys[remoteKey]
 	w.remote.destroy()
 	w.remote.start()
 	w.changeKey(w.remote)

@@ -22,6 +22,8 @@ type link struct {
 	stale bool
 	// holding means that the source was restored or replaced, and has not been accepted yet.
 	holding bool
+	// held is the value that the replica of remoteKey may keep meanwhile.
+	held string
 	// skipsKey means that the source has a key that the link cannot copy.
 	skipsKey bool
 

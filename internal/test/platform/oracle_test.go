@@ -100,6 +100,9 @@ func (w *world) ask(probes []*probe) (wrong []*probe, err error) {
 		if p.cannotMark && excused {
 			want = append(want, w.recent[q]...)
 		}
+		if q == copiedKeyQuery && w.link.holding {
+			want = append(want, w.link.held)
+		}
 		if !acceptable(got[i], want, excused) {
 			wrong, errs = append(wrong, p), append(errs, fmt.Errorf("  %v: got %v, want %q", p, got[i], want))
 		}

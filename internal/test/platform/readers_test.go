@@ -248,7 +248,8 @@ func (w *world) readCopiedKey() answer {
 	if len(r.Kvs) > 0 {
 		a.value = string(r.Kvs[0].Value)
 	}
-	if a.value != w.keys[remoteKey] {
+	held := w.link.holding && a.value == w.link.held
+	if a.value != w.keys[remoteKey] && !held {
 		copies, _, err := w.link.status()
 		a.stale, a.err = slices.ContainsFunc(copies, func(s linkStatus) bool { return s.To != "" && !s.healthy() }), err
 	}

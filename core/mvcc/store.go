@@ -103,6 +103,12 @@ func (s *Store) SkipTo(rev int64) {
 	_ = s.Compact(rev) // cannot fail: rev is the current revision
 }
 
+// Advance raises the revision to rev, if that is higher. Unlike SkipTo, it keeps the history.
+func (s *Store) Advance(rev int64) {
+	s.mustBeIdle("Advance")
+	s.rev = max(s.rev, rev)
+}
+
 // Publish returns a View of the current state in O(1) time. Later writes copy any index node that
 // they share with the View before changing it.
 func (s *Store) Publish() *View {

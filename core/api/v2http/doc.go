@@ -16,7 +16,7 @@
 //   - A watch is a v3 watch (watch.go), translated to v2 events (event.go). v3 does not distinguish
 //     a set from an update, or an expiry from a delete, so the kind of change is stored too; see
 //     machine.Origin.
-//   - A node with a TTL has its own lease, whose ID encodes the expiration time (ttl.go).
+//   - A node with a TTL has its own lease, whose ID encodes the expiration time; see machine.V2Lease.
 //
 // # Users
 //

@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/base/simbug"
 )
@@ -138,7 +139,7 @@ func (h *Handler) grant(ctx context.Context, ttl uint64, now time.Time) (int64, 
 // revokeUnused revokes a v2 lease that is no longer needed, so that frequently refreshed nodes do
 // not accumulate leases. Errors are ignored, because the lease expires anyway.
 func (h *Handler) revokeUnused(ctx context.Context, s unusedLease) {
-	_, ours := leaseExpiration(s.lease)
+	_, ours := machine.V2Expiration(s.lease)
 	if simbug.On(simbug.EndsForeignLease) {
 		ours = true
 	}

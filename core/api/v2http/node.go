@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/musterhq/muster/core/machine"
 )
 
 // A Node is a value or a directory in the v2 format. The root has no key and no indices.
@@ -44,7 +46,7 @@ func (n *Node) tombstone(rev int64) *Node {
 // setExpiration sets the node's expiration and TTL from its lease ID.
 func (n *Node) setExpiration(lease int64, now time.Time) {
 	n.Expiration, n.TTL = nil, 0
-	if end, ok := leaseExpiration(lease); ok {
+	if end, ok := machine.V2Expiration(lease); ok {
 		n.Expiration = &end
 		n.TTL = max(0, int64((end.Sub(now)+time.Second-1)/time.Second))
 	}

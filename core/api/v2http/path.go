@@ -4,11 +4,11 @@ import (
 	"path"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/musterhq/muster/core/machine"
 )
 
-// maxDepth is the maximum number of segments in a path. Every ancestor is read and listed by its
-// full path, so the cost grows with the square of the depth.
-const maxDepth = 128
+const maxDepth = machine.MaxV2Depth
 
 func tooDeep(p string) bool { return strings.Count(p, "/") > maxDepth }
 

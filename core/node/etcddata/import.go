@@ -3,7 +3,8 @@
 // writes before a crash. The package has its own WAL reader, because etcd's depends on its whole
 // server module.
 //
-// etcd's v2 store is reported but not imported, because its keys could collide with v3 keys.
+// The keys of etcd's v2 store join the v3 keys, in the form that package v2http serves. An import
+// fails before it writes anything if they would mix with v3 keys or lose their protection.
 package etcddata
 
 import (
@@ -34,17 +35,21 @@ var ErrNotEtcd = errors.New("not an etcd data directory: specify etcd's --data-d
 // A Report accounts for the source of an import.
 type Report struct {
 	Revision                   int64
-	Keys, Leases, Users, Roles int
+	Keys, Leases, Users, Roles int // of the v3 API
+	AuthEnabled                bool
+	V2                         V2
+	Alarms                     []string // the sorted types of etcd's alarms, which are not imported
+}
 
-	// What was not imported:
-	Alarms []string // sorted types
-	V2     V2
+// Options selects what to import.
+type Options struct {
+	SkipV2 bool // leave etcd's v2 data behind
 }
 
 // Import initializes cfg.Dir for an initial member of a new cluster. It reads the data from dir,
 // the data directory of a stopped etcd, and does not modify that directory. The store keeps etcd's
-// revision. The cfg argument has the same meaning as for restore.Snapshot.
-func Import(ctx context.Context, cfg restore.Config, dir string) (_ Report, err error) {
+// revisions, and v2 keys get later ones. The cfg argument is the same as for restore.Snapshot.
+func Import(ctx context.Context, cfg restore.Config, dir string, opts Options) (_ Report, err error) {
 	cfg.FS = cmp.Or(cfg.FS, vfs.OS())
 	if info, err := cfg.FS.Stat(dir); err == nil && !info.IsDir {
 		return Report{}, fmt.Errorf("%s: %w; for a snapshot file, which holds no v2 keys, "+
@@ -62,14 +67,15 @@ func Import(ctx context.Context, cfg restore.Config, dir string) (_ Report, err 
 		return Report{}, err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	view, err := etcdState(&cfg, dir, file)
+	p, err := replayEtcd(&cfg, dir, file)
 	if err != nil {
 		return Report{}, err
 	}
 
+	view := p.view()
 	r := Report{
 		Keys: int(view.KV.Keys()), Leases: view.Leases.Len(),
-		Users: len(view.Auth.Users()), Roles: len(view.Auth.Roles()),
+		Users: len(view.Auth.Users()), Roles: len(view.Auth.Roles()), AuthEnabled: view.Auth.Enabled,
 	}
 	for _, t := range []pb.AlarmType{pb.AlarmType_CORRUPT, pb.AlarmType_NOSPACE} {
 		if view.HasAlarm(t) {
@@ -77,13 +83,16 @@ func Import(ctx context.Context, cfg restore.Config, dir string) (_ Report, err 
 		}
 	}
 	if view.ClusterVersion < "3.6" { // later versions do not start with v2 keys
-		r.V2 = readV2(cfg.FS, filepath.Join(dir, "member"))
+		if r.V2, err = carryV2(p.m, &cfg, dir, opts); err != nil {
+			return Report{}, err
+		}
 	}
-	r.Revision, err = restore.State(ctx, cfg, view, restore.Options{})
+	r.Revision, err = restore.State(ctx, cfg, p.view(), restore.Options{})
 	return r, err
 }
 
-func etcdState(cfg *restore.Config, dir, file string) (*machine.View, error) {
+// replayEtcd loads etcd's database, and applies the newer entries of its log.
+func replayEtcd(cfg *restore.Config, dir, file string) (*replayer, error) {
 	src, err := snapshot.Open(cfg.FS, file, true)
 	if err != nil {
 		return nil, err
@@ -102,21 +111,25 @@ func etcdState(cfg *restore.Config, dir, file string) (*machine.View, error) {
 		return nil, err
 	}
 
-	p := replayer{m: m, alarms: slices.Clone(m.Publish().Alarms)}
+	p := &replayer{m: m, alarms: slices.Clone(m.Publish().Alarms)}
 	for _, e := range entries {
 		if err := p.apply(e); err != nil {
 			return nil, fmt.Errorf("entry %d of etcd's log: %w", e.GetIndex(), err)
 		}
 		m.EndEntry(e.GetIndex(), e.GetTerm())
 	}
+	return p, nil
+}
 
-	view := *m.Publish()
+// view returns the state to restore.
+func (p *replayer) view() *machine.View {
+	view := *p.m.Publish()
 	view.Alarms = p.alarms
 	if view.Settings.MaxTxnOps == math.MaxInt32 { // otherwise the data has Muster's earlier settings
 		defaults := machine.DefaultSettings()
 		view.Settings.Quota, view.Settings.MaxTxnOps = defaults.Quota, defaults.MaxTxnOps
 	}
-	return &view, nil
+	return &view
 }
 
 // A replayer applies etcd's WAL to a machine. etcd 3.4 does not advance its database's index for

@@ -85,9 +85,11 @@ func TestImportAppliesNewerWALEntries(t *testing.T) {
 			}
 		}
 		nodetest.WriteFile(t, disk, "/etcd/member/snap/db", nodetest.Snapshot(t))
+		nodetest.WriteFile(t, disk, "/etcd/member/snap/1-2.snap", v2Snapshot(t, ""))
 		nodetest.WriteFile(t, disk, "/etcd/member/wal/0000000000000000-0000000000000000.wal", c.log)
 		cfg := restore.Config{FS: disk, Dir: "/data", Name: "m", InitialCluster: map[string][]string{"m": {"http://m:1"}}, SegmentBytes: 1 << 14}
-		if r, err := etcddata.Import(t.Context(), cfg, "/etcd"); r.Revision != c.rev || !errors.Is(err, c.err) {
+		r, err := etcddata.Import(t.Context(), cfg, "/etcd", etcddata.Options{})
+		if r.Revision != c.rev || !errors.Is(err, c.err) {
 			t.Errorf("%s: revision %d, %v; want %d, %v", c.what, r.Revision, err, c.rev, c.err)
 		}
 		if v, err := node.StoppedState(disk, "/data"); c.err == nil && (err != nil || v.MaxTime != 0) {
@@ -95,7 +97,8 @@ func TestImportAppliesNewerWALEntries(t *testing.T) {
 		}
 	}
 	disk := vfs.NewMem()
-	if _, err := etcddata.Import(t.Context(), restore.Config{FS: disk, Dir: "/data"}, "/etcd"); !errors.Is(err, etcddata.ErrNotEtcd) {
+	_, err := etcddata.Import(t.Context(), restore.Config{FS: disk, Dir: "/data"}, "/etcd", etcddata.Options{})
+	if !errors.Is(err, etcddata.ErrNotEtcd) {
 		t.Errorf("no etcd there: %v", err)
 	}
 }

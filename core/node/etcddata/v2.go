@@ -3,62 +3,69 @@ package etcddata
 import (
 	"encoding/json"
 	"hash/crc32"
-	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/datadir"
+	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/internal/files/vfs"
 )
 
-// Directories of the v2 store. etcd's membership records are in /0.
+// Paths in the v2 store.
 const (
-	v2Keys  = "/1"
-	v2Users = "/2/users"
-	v2Roles = "/2/roles"
+	v2Keys        = "/1"
+	v2Users       = "/2/users"
+	v2Roles       = "/2/roles"
+	v2AuthEnabled = "/2/enabled"
 )
 
-// V2 describes what clients had in etcd's v2 store when it stopped. Empty directories do not count.
+// V2 describes what clients had in etcd's v2 store. Its users and roles are never imported.
 type V2 struct {
 	Keys, Users, Roles int
-	Top                []string // the top-level keys and directories
-	Hidden             []string // the keys and directories that etcd's listings omit
-	Err                error    // why the description may be incomplete
+	// EmptyShared lists the top-level directories that were left out because only v3 has keys there.
+	EmptyShared []string
+	Err         error // why the description may be incomplete
 }
 
-// readV2 describes the v2 store, which etcd keeps in its newest .snap file and the log after it.
-func readV2(fs vfs.FS, member string) V2 {
+// readV2 returns the v2 store, which etcd keeps in its newest .snap file and the log after it. With
+// an error, the store is incomplete. v3 is the state of etcd's database.
+func readV2(fs vfs.FS, member string, v3 *machine.View) (*v2Store, error) {
 	s, index := loadV2(fs, filepath.Join(member, "snap"))
+	s.knownMembers = slices.Clone(v3.RemovedMembers)
+	for _, m := range v3.Members {
+		s.knownMembers = append(s.knownMembers, m.ID)
+	}
+
 	entries, err := readEtcdLog(fs, filepath.Join(member, "wal"), index)
 	for _, e := range entries {
 		s.apply(e)
 	}
-
-	v := V2{Users: len(s.dir(v2Users, false)), Roles: len(s.dir(v2Roles, false)), Err: err}
-	v.addKeys("", s.dir(v2Keys, false))
-	return v
+	return s, err
 }
 
-func (v *V2) addKeys(parent string, dir map[string]*v2Node) {
-	for _, name := range slices.Sorted(maps.Keys(dir)) {
-		key, before := parent+"/"+name, v.Keys
-		if n := dir[name]; n != nil && n.Children != nil {
-			v.addKeys(key, n.Children)
-		} else {
-			v.Keys++
-		}
-
-		if v.Keys > before && parent == "" {
-			v.Top = append(v.Top, key)
-		}
-		if v.Keys > before && strings.HasPrefix(name, "_") {
-			v.Hidden = append(v.Hidden, key)
-		}
+// carryV2 describes the v2 store in the etcd directory dir, and imports it unless opts.SkipV2 is set.
+func carryV2(m *machine.Machine, cfg *restore.Config, dir string, opts Options) (V2, error) {
+	s, err := readV2(cfg.FS, filepath.Join(dir, "member"), m.Publish())
+	now := time.Now()
+	if len(cfg.InitialCluster) > 1 && !s.lastSync.IsZero() {
+		now = s.lastSync // each initial member must derive the same state from the same directory
 	}
+
+	v := V2{
+		Keys: s.node(v2Keys).countKeys(now), Err: err,
+		Users: len(s.dir(v2Users, false)), Roles: len(s.dir(v2Roles, false)),
+	}
+	if opts.SkipV2 {
+		return v, nil
+	}
+	err = importV2(m, s, now, &v)
+	return v, err
 }
 
 // loadV2 returns the store in the newest readable .snap file, and its log index. Like etcd, it

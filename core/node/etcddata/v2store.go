@@ -7,21 +7,23 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/base/pbwire"
 )
 
-// A v2Store models etcd's v2 store well enough to tell which keys exist. The log holds failed
-// requests too, so their conditions must be evaluated. The exported fields are etcd's JSON format.
+// A v2Store models etcd's v2 store and replays its log. The log holds failed requests too, so their
+// conditions must be evaluated. The exported fields are etcd's JSON format.
 type v2Store struct {
 	Root         v2Node
 	CurrentIndex uint64
 	nextExpiry   time.Time // no node expires earlier
+	lastSync     time.Time // the leader's time at its last search for expired nodes
+	knownMembers []uint64  // the present and removed members in etcd's database
 }
 
 type v2Node struct {
 	Value         string
+	CreatedIndex  uint64
 	ModifiedIndex uint64
 	ExpireTime    time.Time
 	Children      map[string]*v2Node // nil unless the node is a directory
@@ -62,13 +64,7 @@ func parseMessage(b []byte) (m message) {
 
 func (s *v2Store) apply(e *raftpb.Entry) {
 	if e.GetType() != raftpb.EntryType_EntryNormal {
-		// A membership change writes one record, and a removal two. If etcd rejected the change,
-		// the index runs ahead, so keys that were later deleted by index are still reported.
-		s.CurrentIndex++
-		var c raftpb.ConfChange
-		if proto.Unmarshal(e.GetData(), &c) == nil && c.GetType() == raftpb.ConfChangeRemoveNode {
-			s.CurrentIndex++
-		}
+		s.changeMembers(e.GetData())
 		return
 	}
 
@@ -78,13 +74,16 @@ func (s *v2Store) apply(e *raftpb.Entry) {
 		r = message{v2Value: r[v2Value], v2Dir: r[v2Dir], v2Expiration: r[v2Expiration]} // no conditions
 		s.put(fmt.Sprintf("%s/%020d", key, s.CurrentIndex+1), &r)
 	case "PUT":
-		s.put(key, &r)
+		// etcd ignores the attributes that a removed member publishes.
+		if path.Dir(path.Dir(key)) != v2Members || s.node(path.Dir(key)) != nil {
+			s.put(key, &r)
+		}
 	case "DELETE":
 		s.delete(key, &r)
 	case "SYNC":
-		if now := time.Unix(0, int64(r[v2Time].Uint)); !now.Before(s.nextExpiry) {
-			s.nextExpiry = now.Add(time.Hour)
-			s.expire(&s.Root, now)
+		if s.lastSync = time.Unix(0, int64(r[v2Time].Uint)); !s.lastSync.Before(s.nextExpiry) {
+			s.nextExpiry = s.lastSync.Add(time.Hour)
+			s.expire(&s.Root, s.lastSync)
 		}
 	}
 }
@@ -92,9 +91,9 @@ func (s *v2Store) apply(e *raftpb.Entry) {
 // dir returns the entries of a directory, or nil if there is no such directory.
 func (s *v2Store) dir(key string, create bool) map[string]*v2Node {
 	dir := s.Root.Children
-	for name := range strings.SplitSeq(strings.Trim(key, "/"), "/") {
+	for name := range strings.FieldsFuncSeq(key, func(r rune) bool { return r == '/' }) {
 		if create && dir != nil && dir[name] == nil {
-			dir[name] = &v2Node{Children: map[string]*v2Node{}}
+			dir[name] = &v2Node{CreatedIndex: s.CurrentIndex + 1, Children: map[string]*v2Node{}}
 		}
 		if dir[name] == nil {
 			return nil
@@ -104,9 +103,12 @@ func (s *v2Store) dir(key string, create bool) map[string]*v2Node {
 	return dir
 }
 
+// node returns the node at key, or nil.
+func (s *v2Store) node(key string) *v2Node { return s.dir(path.Dir(key), false)[path.Base(key)] }
+
 func (s *v2Store) put(key string, r *message) {
-	old := s.dir(path.Dir(key), false)[path.Base(key)]
-	n := &v2Node{Value: string(r[v2Value].Bytes), ModifiedIndex: s.CurrentIndex + 1}
+	old := s.node(key)
+	n := &v2Node{Value: string(r[v2Value].Bytes), CreatedIndex: s.CurrentIndex + 1, ModifiedIndex: s.CurrentIndex + 1}
 	update := r[v2PrevExist].Uint != 0
 	create := r[v2PrevExist].Num != 0 && !update
 	refresh := r[v2Refresh].Uint != 0 && !create
@@ -116,7 +118,7 @@ func (s *v2Store) put(key string, r *message) {
 	case old != nil && old.Children != nil && (!update || n.Value != ""):
 		return
 	case update, !create && (len(r[v2PrevValue].Bytes) > 0 || r[v2PrevIndex].Uint != 0):
-		n.Children = old.Children
+		n.Children, n.CreatedIndex = old.Children, old.CreatedIndex
 	case r[v2Dir].Uint != 0:
 		n.Children = map[string]*v2Node{}
 	}
@@ -124,8 +126,8 @@ func (s *v2Store) put(key string, r *message) {
 	if refresh {
 		n.Value = old.Value
 	}
-	if at := r[v2Expiration].Uint; at != 0 {
-		n.ExpireTime = time.Unix(0, int64(at))
+	if at := time.Unix(0, int64(r[v2Expiration].Uint)); at.UTC().Year() >= 2000 { // as in etcd
+		n.ExpireTime = at
 		s.scheduleExpiry(n)
 	}
 	if dir := s.dir(path.Dir(key), true); dir != nil {
@@ -137,7 +139,7 @@ func (s *v2Store) put(key string, r *message) {
 func (s *v2Store) delete(key string, r *message) {
 	dir := s.dir(path.Dir(key), false)
 	n := dir[path.Base(key)]
-	if n == nil || !n.matches(r) {
+	if n == nil || key == v2Keys || !n.matches(r) {
 		return
 	}
 	if n.Children == nil || r[v2Recursive].Uint != 0 || (r[v2Dir].Uint != 0 && len(n.Children) == 0) {
@@ -155,11 +157,30 @@ func (n *v2Node) matches(r *message) bool {
 	return (value == "" || value == n.Value) && (index == 0 || index == n.ModifiedIndex)
 }
 
+// livesAt reports whether n, which may be nil, has not expired at the given time.
+func (n *v2Node) livesAt(now time.Time) bool {
+	return n != nil && (n.ExpireTime.IsZero() || n.ExpireTime.After(now))
+}
+
+// countKeys returns the number of values at or below n that have not expired.
+func (n *v2Node) countKeys(now time.Time) (keys int) {
+	if !n.livesAt(now) {
+		return 0
+	}
+	if n.Children == nil {
+		return 1
+	}
+	for _, child := range n.Children {
+		keys += child.countKeys(now)
+	}
+	return keys
+}
+
 func (s *v2Store) expire(dir *v2Node, now time.Time) {
 	for name, n := range dir.Children {
 		switch {
 		case n == nil:
-		case n.ExpireTime.IsZero() || n.ExpireTime.After(now):
+		case n.livesAt(now):
 			s.scheduleExpiry(n)
 			s.expire(n, now)
 		default:

@@ -65,7 +65,7 @@ is restored twice. --bump-revision adds a fixed amount instead; 0 keeps the revi
 				opts.SkipHashCheck = skipHash
 				if hadV2Store(file) {
 					v.advise("Note: an etcd snapshot holds no v2 keys. " +
-						"'muster import' reports those of a data directory.\n")
+						"'muster import' brings those of a data directory.\n")
 				}
 				return restore.Snapshot(ctx, cfg, file, opts)
 			})

@@ -3,8 +3,10 @@ package ctl
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -32,11 +34,13 @@ type mirror struct {
 	timeout      time.Duration // time limit of each request
 	notes        io.Writer
 	noted        sync.Once
-	warned       sync.Once // of leased keys
+	leases       *leaseMirror // nil under the name etcdctl, whose mirror drops leases
+	warned       sync.Once    // of dropped leases
 }
 
 const (
 	mirrorPage           = 1000 // keys per read
+	mirrorBacklog        = 64   // watch batches that are read ahead, so that their leases are granted together
 	mirrorReportInterval = 30 * time.Second
 )
 
@@ -47,9 +51,12 @@ func makeMirrorCommand(g *globals) *cobra.Command {
 		Use:   "make-mirror [options] <destination>",
 		Short: "Copy keys to another cluster and keep them up to date",
 		Long: `Copy keys to another cluster and replicate their changes until interrupted. Each revision is applied
-as one transaction, up to --max-txn-ops. Leases are not copied: a key is deleted at the destination
-when it is deleted at the source. Once the mirror stops, leased keys never expire there, so the command
-warns of the first one. Keys that exist only at the destination are kept. etcd's v2 keys are not copied.
+as one transaction, up to --max-txn-ops. Keys that exist only at the destination are kept. etcd's v2 keys
+are not copied.
+
+A key with a lease gets a lease with the same TTL and another ID, which the mirror renews while the
+source's lives. Such keys expire one TTL after the mirror stops, or two TTLs into an outage of the
+source, with which they return. Under the name etcdctl, the command drops leases, as etcd's does.
 
 Keys that would do harm at the destination are not copied: those of queue consumers and delays,
 which would hold items forever, and the markers of lock waiters. Nor are the source's records of its
@@ -58,7 +65,7 @@ those of the destination, so give a --prefix if that is in use. To share service
 The offers and reports of 'config publish' are never copied.
 
 The number of changes applied is printed every 30 seconds. To resume after an interruption, set
---rev to the revision after the last one copied.`,
+--rev to the revision after the last one copied. Older keys with a lease are then copied again.`,
 		Example: `  muster ctl make-mirror https://standby:2379 --dest-cacert standby-ca.pem
   muster ctl make-mirror standby:2379 --prefix app/ --dest-prefix copy/app/`,
 		RunE: g.runWithArgs(1, "make-mirror takes one destination argument", func(ctx context.Context, v *invocation, args []string) error {
@@ -80,10 +87,13 @@ The number of changes applied is printed every 30 seconds. To resume after an in
 			ctx, stop := v.interruptible(ctx)
 			defer stop()
 			m.timeout, m.notes = g.commandTimeout, v.err
+			if v.cmd.Root().Name() != "etcdctl" {
+				m.leases = newLeaseMirror(m)
+			}
 			reporting := time.NewTicker(mirrorReportInterval)
 			defer reporting.Stop()
 			done := make(chan error, 1)
-			go func() { done <- m.run(ctx) }()
+			go func() { done <- interruption(ctx, m.run(ctx)) }()
 			for {
 				select {
 				case err := <-done:
@@ -119,59 +129,115 @@ func (v *invocation) forDestination(to *globals, endpoint string) *invocation {
 	return &invocation{cmd: v.cmd, g: to, in: v.in, out: v.out, err: v.err}
 }
 
-func (m *mirror) run(ctx context.Context) error {
-	from := m.rev
-	if from <= 0 {
-		base, err := m.copyAll(ctx)
-		if err != nil {
-			return err
-		}
-		from = base + 1
+// run mirrors until ctx ends or a request fails.
+func (m *mirror) run(ctx context.Context) (err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	var helpers sync.WaitGroup
+	defer helpers.Wait()
+	defer cancel()
+
+	var tidy <-chan time.Time
+	if m.leases != nil {
+		helpers.Go(func() { m.leases.renew(ctx) })
+		helpers.Go(func() { m.leases.checkSource(ctx) })
+		ticker := time.NewTicker(sourceCheck)
+		defer ticker.Stop()
+		tidy = ticker.C
 	}
+	from, err := m.copyExisting(ctx)
+	if err != nil {
+		return err
+	}
+
+	batches := make(chan []sdk.Event, mirrorBacklog)
+	var watchErr error // set before batches is closed
+	helpers.Go(func() {
+		defer close(batches)
+		watchErr = m.watch(ctx, from, batches)
+	})
+	for err == nil {
+		select {
+		case <-tidy:
+			err = m.leases.tidy(ctx)
+		case events, open := <-batches:
+			if !open {
+				return watchErr
+			}
+			for range len(batches) {
+				events = append(events, <-batches...)
+			}
+			err = m.copyChanges(ctx, events)
+		}
+	}
+	return err
+}
+
+// watch sends the changes since the revision from to batches.
+func (m *mirror) watch(ctx context.Context, from int64, batches chan<- []sdk.Event) error {
 	for batch, err := range m.source.Watch(ctx, m.prefix, sdk.WithPrefix(), sdk.WithRev(from)) {
 		if err != nil {
-			return interruption(ctx, err)
-		}
-		// Copy each revision separately, because a transaction cannot write a key twice.
-		var ops []sdk.Op
-		var rev int64
-		for _, ev := range batch.Events {
-			if ev.KV.ModRevision != rev {
-				if err := m.write(ctx, ops); err != nil {
-					return err
-				}
-				ops, rev = nil, ev.KV.ModRevision
-			}
-			if m.skips(ev.KV.Key) {
-				continue
-			}
-			if ev.Type == sdk.Delete {
-				ops = append(ops, sdk.OpDelete(m.destKey(ev.KV.Key)))
-			} else {
-				ops = append(ops, m.putOp(ev.KV))
-			}
-		}
-		if err := m.write(ctx, ops); err != nil {
 			return err
+		}
+		select {
+		case batches <- batch.Events:
+		case <-ctx.Done():
+			return ctx.Err()
 		}
 	}
 	return nil
 }
 
-// copyAll copies all keys at one revision and returns that revision.
-func (m *mirror) copyAll(ctx context.Context) (rev int64, err error) {
+// copyExisting copies the keys at one revision, and returns the revision from which to watch. With
+// --rev it copies only the older keys with a lease, which may have expired without a mirror.
+func (m *mirror) copyExisting(ctx context.Context) (from int64, err error) {
+	resumes := m.rev > 0
+	if resumes && m.leases == nil {
+		return m.rev, nil
+	}
+
+	var rev int64
 	timeout := cmp.Or(m.timeout, -1) // a --command-timeout of 0 expires at once
 	keys := paging.Range{Start: m.prefix, End: sdk.PrefixEnd(m.prefix), Limit: mirrorPage, Rev: &rev, Timeout: timeout}
 	err = keys.Pages(ctx, m.source, func(kvs []sdk.KV) error {
-		var ops []sdk.Op
+		var events []sdk.Event
 		for _, kv := range kvs {
-			if !m.skips(kv.Key) {
-				ops = append(ops, m.putOp(kv))
+			if !resumes || (kv.Lease != 0 && kv.ModRevision < m.rev) {
+				events = append(events, sdk.Event{Type: sdk.Put, KV: kv})
 			}
 		}
-		return m.write(ctx, ops)
+		events, err := m.prepare(ctx, events)
+		if err != nil {
+			return err
+		}
+		return m.write(ctx, events)
 	})
-	return rev, interruption(ctx, err)
+	if resumes {
+		return m.rev, err
+	}
+	return rev + 1, err
+}
+
+// copyChanges copies each revision separately, because a transaction cannot write a key twice.
+func (m *mirror) copyChanges(ctx context.Context, events []sdk.Event) error {
+	events, err := m.prepare(ctx, events)
+	for err == nil && len(events) > 0 {
+		n := 1
+		for n < len(events) && events[n].KV.ModRevision == events[0].KV.ModRevision {
+			n++
+		}
+		err = m.write(ctx, events[:n])
+		events = events[n:]
+	}
+	return err
+}
+
+// prepare returns the events that are not skipped, once the destination has their leases.
+func (m *mirror) prepare(ctx context.Context, events []sdk.Event) ([]sdk.Event, error) {
+	events = slices.DeleteFunc(events, func(ev sdk.Event) bool { return m.skips(ev.KV.Key) })
+	if m.leases == nil {
+		return events, nil
+	}
+	return events, m.leases.grantNew(ctx, events)
 }
 
 // skips reports whether key is left out, and says so for the first such key. One of Muster's own
@@ -189,12 +255,18 @@ func (m *mirror) skips(key string) bool {
 	return true
 }
 
-// putOp returns the operation that copies kv, and warns of the first key that loses its lease.
-func (m *mirror) putOp(kv sdk.KV) sdk.Op {
-	if kv.Lease != 0 {
+// op returns the operation that copies ev, and warns of the first key that loses its lease.
+func (m *mirror) op(ev sdk.Event) sdk.Op {
+	kv := ev.KV
+	switch {
+	case ev.Type == sdk.Delete:
+		return sdk.OpDelete(m.destKey(kv.Key))
+	case kv.Lease != 0 && m.leases != nil:
+		return sdk.OpPut(m.destKey(kv.Key), kv.Value, sdk.WithLease(m.leases.bySource[kv.Lease].id))
+	case kv.Lease != 0:
 		m.warned.Do(func() {
 			fmt.Fprintf(m.notes, "Warning: leased keys, such as %s, are copied without their leases.\n"+
-				"  Let the leases end before you stop the mirror, or the copies will never expire.\n",
+				"  The copies never expire once the mirror stops. 'muster ctl make-mirror' copies leases.\n",
 				keysync.Display(kv.Key))
 		})
 	}
@@ -204,19 +276,46 @@ func (m *mirror) putOp(kv sdk.KV) sdk.Op {
 // destKey returns the name of key at the destination.
 func (m *mirror) destKey(key string) string { return m.destPrefix + key[len(m.prefix):] }
 
-// write applies ops to the destination in transactions of at most maxOps operations.
-func (m *mirror) write(ctx context.Context, ops []sdk.Op) error {
-	ctx = metadata.NewOutgoingContext(ctx, metadata.MD{}) // --auth-jwt-token is for the source only
-	for len(ops) > 0 {
-		n := min(len(ops), max(int(m.maxOps), 1))
-		writing, cancel := context.WithTimeout(ctx, m.timeout)
-		_, err := m.dest.Txn(writing, sdk.Txn{Then: ops[:n]})
-		cancel()
-		if err != nil {
-			return interruption(ctx, err)
+// txnOps returns the maximum number of operations in a transaction.
+func (m *mirror) txnOps() int { return max(int(m.maxOps), 1) }
+
+// write applies prepared events to the destination, in as few transactions as possible.
+func (m *mirror) write(ctx context.Context, events []sdk.Event) error {
+	for chunk := range slices.Chunk(events, m.txnOps()) {
+		err := m.commit(ctx, chunk)
+		if errors.Is(err, sdk.ErrLeaseNotFound) && m.leases != nil {
+			var copies []*leaseCopy
+			if copies, err = m.leases.grantAll(ctx, chunk); err == nil {
+				m.leases.markLapsed(copies...) // their other keys are gone too
+				err = m.commit(ctx, chunk)
+			}
 		}
-		m.copied.Add(int64(n))
-		ops = ops[n:]
+		if err != nil {
+			return err
+		}
+
+		if m.leases != nil {
+			m.leases.record(chunk)
+		}
+		m.copied.Add(int64(len(chunk)))
 	}
 	return nil
+}
+
+// commit applies events to the destination in one transaction.
+func (m *mirror) commit(ctx context.Context, events []sdk.Event) error {
+	var txn sdk.Txn
+	for _, ev := range events {
+		txn.Then = append(txn.Then, m.op(ev))
+	}
+	ctx, cancel := m.destContext(ctx)
+	defer cancel()
+	_, err := m.dest.Txn(ctx, txn)
+	return err
+}
+
+// destContext returns the context for one request to the destination.
+func (m *mirror) destContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx = metadata.NewOutgoingContext(ctx, metadata.MD{}) // --auth-jwt-token is for the source only
+	return context.WithTimeout(ctx, m.timeout)
 }

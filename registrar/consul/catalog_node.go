@@ -63,7 +63,7 @@ func newExternalNode(name string, record hostrecord.Address, instances []*catalo
 			given := s.given.Checks[stored]
 			c := hostrecord.Check{
 				ID: cmp.Or(given.ID, consuljson.CheckID(id, stored)), Name: given.Name, Notes: given.Notes, Type: given.Type,
-				Status: strings.ToLower(status.String()), Output: i.Health.Reports[stored],
+				Status: strings.ToLower(status.String()), Output: i.Health.Reports[stored], Definition: given.Definition,
 			}
 			s.checks[c.ID] = c
 		}
@@ -169,8 +169,9 @@ func (n *externalNode) addService(def consuljson.Service, ns string) error {
 // addCheck adds or replaces a check. A check's ID is unique on the node.
 func (n *externalNode) addCheck(given consuljson.CatalogCheck, ns string) error {
 	c := hostrecord.Check{
-		ID: cmp.Or(given.CheckID, given.Name), Name: redact.Text(given.Name), Notes: redact.Text(given.Notes), Type: given.Type,
-		Status: cmp.Or(given.Status, consulview.Critical), Output: probe.Clip(given.Output, maxExternalText),
+		ID: cmp.Or(given.CheckID, given.Name), Name: given.Name, Notes: given.Notes, Type: given.Type,
+		Definition: given.Definition.Stored,
+		Status:     cmp.Or(given.Status, consulview.Critical), Output: probe.Clip(given.Output, maxExternalText),
 	}
 	_, known := consulview.ParseStatus(c.Status)
 	switch {
@@ -274,7 +275,9 @@ func (n *externalNode) records(s *externalService, now int64) (registry.Instance
 	given.Checks = map[string]consuldef.Check{}
 	for _, id := range slices.Sorted(maps.Keys(s.checks)) {
 		c, stored := s.checks[id], consulnode.StoredID(serviceID, id)
-		given.Checks[stored] = consuldef.Check{ID: id, Name: c.Name, Notes: c.Notes, Type: c.Type}
+		given.Checks[stored] = consuldef.Check{
+			ID: id, Name: c.Name, Notes: c.Notes, Type: c.Type, Definition: c.Definition,
+		}
 		if c.Output != "" {
 			h.Reports[stored] = c.Output
 		}

@@ -202,7 +202,8 @@ func flatten(entries []consulview.Entry) (out []catalogEntry) {
 		out = append(out, catalogEntry{
 			ID: n.ID, Node: n.Node, Address: n.Address, Datacenter: n.Datacenter, TaggedAddresses: n.TaggedAddresses, NodeMeta: n.Meta,
 			ServiceID: s.ID, ServiceName: s.Service, ServiceAddress: s.Address, ServiceTags: s.Tags, ServiceTaggedAddresses: s.TaggedAddresses,
-			ServiceWeights: s.Weights, ServiceMeta: s.Meta, ServicePort: s.Port, ServicePorts: s.Ports, ServiceEnableTagOverride: s.EnableTagOverride, Namespace: s.Namespace,
+			ServiceWeights: e.CatalogWeights(), ServiceMeta: s.Meta, ServicePort: s.Port, ServicePorts: s.Ports,
+			ServiceEnableTagOverride: s.EnableTagOverride, Namespace: s.Namespace,
 			ServiceSocketPath: s.SocketPath, ServiceLocality: s.Locality, CreateIndex: s.CreateIndex, ModifyIndex: s.ModifyIndex,
 		})
 	}

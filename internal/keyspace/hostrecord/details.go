@@ -54,6 +54,8 @@ type Check struct {
 	Status string `json:"status"` // passing, warning or critical
 	// Output is the output of the result that last changed Status.
 	Output string `json:"output,omitempty"`
+	// Definition is set only for an external node.
+	Definition *consuldef.Definition `json:"def,omitempty"`
 }
 
 // CheckType returns the value of Check.Type for the name of a registry.CheckKind.

@@ -69,6 +69,8 @@ type Check struct {
 	Name  string `json:"name,omitempty"`
 	Notes string `json:"notes,omitempty"`
 	Type  string `json:"type,omitempty"`
+	// Definition is set only for an external service.
+	Definition *Definition `json:"def,omitempty"`
 	// MaxOutput limits the check's output, in bytes. Zero selects the default.
 	MaxOutput int `json:"max_output,omitempty"`
 

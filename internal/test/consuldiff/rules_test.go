@@ -174,7 +174,6 @@ func catalogRules() []*rule {
 		{row: "members", where: `GET agent/members (index|body\[\].(Port|Tags.\w+))`},
 		{row: "members", where: `GET status/(leader body|peers body\[\])`, muster: `"127.0.0.1:\d+"|absent`},
 		{row: "catalog writes", where: `PUT catalog/register status`, muster: `400 .*(specify its Address|invalid status|belongs to an agent).*`, diverges: true},
-		{row: "catalog writes", where: `GET health/.*Definition.\w+`, muster: absent, when: after(`catalog/register .*"Definition"`)},
 		{row: "node addresses", where: `GET .*TaggedAddresses.(lan|wan)_ipv4`, consul: `"127.0.0.1"`, muster: absent},
 		{row: "node addresses", where: `GET .*TaggedAddresses.wan`, consul: `"127.0.0.1"`, muster: `"192.0.2.1"`},
 		{row: "weights", where: `GET (catalog|health)/.*Weights.Passing`, consul: `1`, muster: `100`},

@@ -2,7 +2,9 @@ package consuljson
 
 import (
 	"encoding/json"
+	"reflect"
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster/internal/registry/consuldef"
 )
@@ -70,7 +72,7 @@ func isBlank(v any) bool {
 // CatalogCheck is a stored status. Nothing runs its Definition.
 type CatalogCheck struct {
 	Node, CheckID, Name, Status, Notes, Output, ServiceID, Namespace, Type string
-	Definition                                                             map[string]any
+	Definition                                                             CatalogDefinition
 }
 
 // UnmarshalJSON implements json.Unmarshaler.
@@ -78,12 +80,39 @@ func (c *CatalogCheck) UnmarshalJSON(data []byte) error {
 	if err := decodeFields(data, c, "servicename", "servicetags", "createindex", "modifyindex", "interval", "timeout", "exposedport"); err != nil {
 		return err
 	}
-	for _, kind := range []string{"http", "tcp", "udp", "grpc"} {
-		for key, value := range c.Definition {
-			if c.Type == "" && strings.EqualFold(key, kind) && !isEmpty(value) {
-				c.Type = kind
-			}
+	if d := c.Definition.Stored; d != nil && c.Type == "" && d.HTTP+d.TCP+d.UDP+d.GRPC != "" {
+		c.Type = Check{HTTP: d.HTTP, TCP: d.TCP, UDP: d.UDP, GRPC: d.GRPC}.kind()
+	}
+	return nil
+}
+
+// CatalogDefinition is the definition of a CatalogCheck.
+type CatalogDefinition struct {
+	Stored *consuldef.Definition // nil if the definition is empty
+}
+
+// UnmarshalJSON implements json.Unmarshaler. Like Consul, it ignores unknown fields, and normalizes
+// durations.
+func (c *CatalogDefinition) UnmarshalJSON(data []byte) error {
+	var given struct {
+		consuldef.Definition
+		Interval, Timeout, DeregisterCriticalServiceAfter, TTL duration
+	}
+	if err := Unmarshal(data, &given); err != nil {
+		return err
+	}
+
+	text := func(d duration) string {
+		if d == 0 {
+			return ""
 		}
+		return time.Duration(d).String()
+	}
+	d := given.Definition
+	d.Interval, d.Timeout, d.TTL = text(given.Interval), text(given.Timeout), time.Duration(given.TTL)
+	d.DeregisterCriticalServiceAfter = text(given.DeregisterCriticalServiceAfter)
+	if !reflect.ValueOf(d).IsZero() {
+		c.Stored = &d
 	}
 	return nil
 }

@@ -22,6 +22,8 @@ type View struct {
 	Redacted bool
 
 	remote bool // Snapshot is the replica of another data centre
+	// hasDefaultWeights is set in the view of a site that has an instance with showsDefaultWeight.
+	hasDefaultWeights bool
 }
 
 // Datacenter returns the cluster's name, or Consul's default if it has none. snap may be nil.
@@ -89,6 +91,7 @@ func (v View) Route(n catalog.ServiceName, match, accept func(*catalog.InstanceV
 // Of returns the view of the data centre that a site is in. Two data centres may have hosts with
 // the same name, so a site's instances must be translated in that view.
 func (v View) Of(site catalog.Site) View {
+	v.hasDefaultWeights = slices.ContainsFunc(Instances(site.Service), showsDefaultWeight)
 	if site.DC != "" {
 		v.DC, v.remote = site.DC, true
 		v.Snapshot, _ = v.Snapshot.In(site.DC) // cannot fail: Route returns only usable data centres

@@ -28,6 +28,8 @@ type Entry struct {
 	Node    Node
 	Service Service
 	Checks  []Check
+
+	unweighted bool // an external service that was given no weights
 }
 
 // Node is the host of an instance. If the host's own address is unknown, it is taken from the
@@ -80,9 +82,12 @@ type Check struct {
 	ServiceID, ServiceName                     string
 	ServiceTags                                []string
 	Type                                       string
-	Definition                                 struct{} // empty, as in Consul for the checks of an agent
+	Definition                                 *consuldef.Definition // never nil; empty for an agent, as in Consul
 	CreateIndex, ModifyIndex                   int64
 }
+
+// noDefinition is shared by the checks that have none.
+var noDefinition = &consuldef.Definition{}
 
 // Status returns the worst status of the checks.
 func (e *Entry) Status() string {
@@ -133,6 +138,9 @@ func (v View) Entry(i *catalog.InstanceView) Entry {
 			given.Address, given.Ports = "", nil // the replica has the address that works from here
 		}
 		e.restore(i, given)
+		if e.unweighted && !v.hasDefaultWeights {
+			e.Service.Weights = e.CatalogWeights()
+		}
 	}
 	e.Checks = []Check{nodeCheck(e.Node.Node, false)}
 	if !v.Redacted {
@@ -254,6 +262,7 @@ func (e *Entry) Check(id string, status registry.Status, output string) Check {
 	return Check{
 		Node: e.Node.Node, CheckID: consuljson.CheckID(s.ID, oneLine(id)), Name: "Service '" + s.Service + "' check", Status: statusName(status), Output: output,
 		ServiceID: s.ID, ServiceName: s.Service, ServiceTags: s.Tags, CreateIndex: s.CreateIndex, ModifyIndex: s.ModifyIndex,
+		Definition: noDefinition,
 	}
 }
 

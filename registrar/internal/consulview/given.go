@@ -18,7 +18,9 @@ import (
 func (e *Entry) restore(i *catalog.InstanceView, given consuldef.Service) {
 	s, in := &e.Service, &i.Instance
 	s.Tags, s.EnableTagOverride, s.SocketPath = given.Tags(s.Tags), given.TagOverride, oneLine(given.SocketPath)
-	if !given.NoWeights && in.Weight > 0 && (i.Override == nil || i.Override.Weight == 0) {
+	overridden := i.Override != nil && i.Override.Weight != 0
+	e.unweighted = given.NoWeights && !overridden && consulnode.IsExternal(in)
+	if !given.NoWeights && in.Weight > 0 && !overridden {
 		s.Weights = Weights{int(in.Weight), int(in.WarnWeight)}
 	}
 	s.Address, s.Locality = cmp.Or(oneLine(given.Address), s.Address), localityOf(given.Locality)
@@ -28,6 +30,22 @@ func (e *Entry) restore(i *catalog.InstanceView, given consuldef.Service) {
 	} else if given.NoAddress && (s.Address == e.Node.Address || consulnode.IsExternal(in)) { // clients fall back to the node's address
 		s.Address = ""
 	}
+}
+
+// CatalogWeights returns the weights that the catalog's routes show. Programs such as Terraform
+// compare an external service there with what they wrote, so it has Consul's default.
+func (e *Entry) CatalogWeights() Weights {
+	if e.unweighted {
+		return Weights{1, 1}
+	}
+	return e.Service.Weights
+}
+
+// showsDefaultWeight reports whether an instance that is not external has the registry's default
+// weight. Beside it, an external instance with Consul's default would get almost no traffic.
+func showsDefaultWeight(i *catalog.InstanceView) bool {
+	in := &i.Instance
+	return !consulnode.IsExternal(in) && in.WeightAt(nil, registry.StatusPassing) == registry.DefaultWeight
 }
 
 func localityOf(l consuldef.Locality) *consuldef.Locality {
@@ -97,6 +115,7 @@ func (e *Entry) Defined(given consuldef.Service, id string, status registry.Stat
 		d.ID = ""
 	}
 	c.CheckID, c.Name, c.Notes, c.Type = cmp.Or(oneLine(d.ID), c.CheckID), cmp.Or(oneLine(d.Name), c.Name), d.Notes, oneLine(d.Type)
+	c.Definition = cmp.Or(d.Definition, c.Definition)
 	return c
 }
 

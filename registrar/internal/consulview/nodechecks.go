@@ -17,6 +17,7 @@ func NodeCheck(node string, c hostrecord.Check) Check {
 	return Check{
 		Node: node, CheckID: oneLine(c.ID), Name: oneLine(c.Name), Status: statusName(consulnode.Status(c)), Notes: c.Notes, Output: c.Output,
 		Type: oneLine(c.Type), ServiceTags: []string{}, CreateIndex: 1, ModifyIndex: 1,
+		Definition: cmp.Or(c.Definition, noDefinition),
 	}
 }
 

@@ -19,7 +19,7 @@ func externalCommand(agent Agent) *cobra.Command {
 	return &cobra.Command{
 		Use:   "copy-external",
 		Short: "Copy the nodes that have no agent, with their services",
-		Long: `Copies Consul's external nodes once, with their services and the status of their checks. It removes
+		Long: `Copies Consul's external nodes once, with their services and checks. It removes
 nothing. With authentication, set MUSTER_HTTP_TOKEN to NAME:PASSWORD of a user who may write /muster/v1/.`,
 		Example: "  sudo -E muster from-consul copy-external",
 		Args:    cobra.NoArgs,
@@ -36,6 +36,11 @@ nothing. With authentication, set MUSTER_HTTP_TOKEN to NAME:PASSWORD of a user w
 type node struct {
 	ID, Node, Address     string
 	TaggedAddresses, Meta map[string]string
+}
+
+type externalCheck struct {
+	check
+	Definition definition
 }
 
 func (s systems) copyExternal(cmd *cobra.Command) (failure error) {
@@ -65,11 +70,11 @@ func (s systems) copyExternal(cmd *cobra.Command) (failure error) {
 }
 
 func (s systems) copyIfExternal(ctx context.Context, n node) (external bool, _ error) {
-	var checks []check
+	var checks []externalCheck
 	if err := s.consul.get(ctx, "health/node/"+url.PathEscape(n.Node), &checks); err != nil {
 		return false, err
 	}
-	checksOf := map[string][]check{}
+	checksOf := map[string][]externalCheck{}
 	for _, c := range checks {
 		if c.CheckID == consulnode.Serf {
 			return false, nil

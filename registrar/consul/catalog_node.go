@@ -63,7 +63,8 @@ func newExternalNode(name string, record hostrecord.Address, instances []*catalo
 			given := s.given.Checks[stored]
 			c := hostrecord.Check{
 				ID: cmp.Or(given.ID, consuljson.CheckID(id, stored)), Name: given.Name, Notes: given.Notes, Type: given.Type,
-				Status: strings.ToLower(status.String()), Output: i.Health.Reports[stored], Definition: given.Definition,
+				Status: strings.ToLower(status.String()), Output: i.Health.Reports[stored],
+				Definition: given.Definition,
 			}
 			s.checks[c.ID] = c
 		}

@@ -53,9 +53,8 @@ func (v View) nodeOf(in *registry.Instance, fallback string, given consuldef.Ser
 // nodeCheck returns the check by which Consul reports whether a node's agent is running.
 func nodeCheck(node string, lost bool) Check {
 	c := Check{
-		Definition: noDefinition,
-		Node:       node, CheckID: "serfHealth", Name: "Serf Health Status", Status: Passing, Output: "Agent alive and reachable",
-		ServiceTags: []string{}, CreateIndex: 1, ModifyIndex: 1,
+		Node: node, CheckID: "serfHealth", Name: "Serf Health Status", Status: Passing, Output: "Agent alive and reachable",
+		ServiceTags: []string{}, Definition: noDefinition, CreateIndex: 1, ModifyIndex: 1,
 	}
 	if lost {
 		c.Status, c.Output = Critical, "Agent not live or unreachable"

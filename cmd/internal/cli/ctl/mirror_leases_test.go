@@ -40,7 +40,8 @@ func (r *mirrorRig) mirror(flags ...string) (stop func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		if err := cmd.ExecuteContext(ctx); ctx.Err() == nil {
+		err := cmd.ExecuteContext(ctx)
+		if ctx.Err() == nil {
 			r.Errorf("the mirror ended: %v: %s", err, out)
 		}
 	}()

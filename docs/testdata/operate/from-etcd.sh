@@ -35,9 +35,9 @@ client() {
 }
 v2() { request_as pki/anne "https://10.0.0.1:2379/v2/keys$1" "${@:2}" || exit; }
 
-# listing prints the v3 keys with their revisions and leases, the leases, the users and the roles.
+# listing prints the keys from $1 on with their revisions and leases, the leases, the users and the roles.
 listing() {
-  client get '' --prefix -w fields | grep -vE '^"(ClusterID|MemberID|RaftTerm)"' &&
+  client get "${1-}" --from-key -w fields | grep -vE '^"(ClusterID|MemberID|RaftTerm)"' &&
     client lease list && client user list && client user get anne && client role list && client role get app
 }
 
@@ -51,7 +51,7 @@ for command in 'put a 1' 'put gone x' 'del gone' 'put a 2' 'put a 3' "put locks/
   'user add anne:pass' 'user grant-role root root' 'user grant-role anne app' 'auth enable'; do
   client $command || exit
 done
-listing > before || exit
+listing a | grep -v '^"Revision"' > before || exit
 client snapshot save etcd.db
 expect 'holds no v2 keys.*Restored' 'muster ctl snapshot restore etcd.db --data-dir from-etcd'
 expect 'holds no v2 keys.*snapshot restore' 'muster import etcd.db --data-dir unused'
@@ -60,9 +60,9 @@ v2 /deleted/key -X DELETE
 v2 "$(v2 /queue -d value=x | jq -r .node.key)" -X DELETE
 v2 /tasks -d value=old
 #: after user list
-listing | diff before - || exit
+listing a | grep -v '^"Revision"' | diff before - || exit
 #: before make-mirror
-expect '^\{"a": "b&c"\}.$' 'client get /service/ --prefix --print-value-only'
+expect '^\{"a": "b&c"\}.m1.$' 'client get /service/ --prefix --print-value-only'
 v2 /tasks -u root:secret -d value=new
 expect '^old.new.$' 'client get /tasks/0 --prefix --print-value-only'
 # The mirror is an alternative to the import, so etcd takes m1's address again.
@@ -78,7 +78,8 @@ expect '^a app/1 locks/job.$' "$keys"
 #: retry get mirrored
 #: after get mirrored
 kill $mirror
-expect '^a app/1 mirrored.$' "$keys"
+expect '^a app/1 locks/job mirrored.$' "$keys"
+expect '^found 1 leases' 'MUSTERCTL_ENDPOINTS=https://10.0.0.4:2379 muster ctl lease list'
 signal m1 TERM
 on m1 systemctl start muster
 listing > before || exit

@@ -41,6 +41,9 @@ listing() {
     client lease list && client user list && client user get anne && client role list && client role get app
 }
 
+# v3_listing omits what the v2 keys add: revisions, and a lease whose ID begins with "v2".
+v3_listing() { listing a | grep -vE '^("Revision"|found |7632)'; }
+
 on m1 start_etcd
 eventually client get a
 v2 /service/main/config -X PUT --data-urlencode 'value={"a": "b&c"}'
@@ -51,7 +54,7 @@ for command in 'put a 1' 'put gone x' 'del gone' 'put a 2' 'put a 3' "put locks/
   'user add anne:pass' 'user grant-role root root' 'user grant-role anne app' 'auth enable'; do
   client $command || exit
 done
-listing a | grep -v '^"Revision"' > before || exit
+v3_listing > before || exit
 client snapshot save etcd.db
 expect 'holds no v2 keys.*Restored' 'muster ctl snapshot restore etcd.db --data-dir from-etcd'
 expect 'holds no v2 keys.*snapshot restore' 'muster import etcd.db --data-dir unused'
@@ -60,7 +63,7 @@ v2 /deleted/key -X DELETE
 v2 "$(v2 /queue -d value=x | jq -r .node.key)" -X DELETE
 v2 /tasks -d value=old
 #: after user list
-listing a | grep -v '^"Revision"' | diff before - || exit
+v3_listing | diff before - || exit
 #: before make-mirror
 expect '^\{"a": "b&c"\}.m1.$' 'client get /service/ --prefix --print-value-only'
 v2 /tasks -u root:secret -d value=new

@@ -22,7 +22,7 @@ const surveyGrace = time.Second
 var (
 	errUnnamed      = errors.New("cannot identify the source: the cluster that responds has no name and is not at a majority of the endpoints; correct --from, or run 'muster ctl dc name' on the source")
 	errNotSuccessor = errors.New("the source does not respond, and the cluster that responds instead has not taken over the source's endpoints: " +
-		"correct --from, or run 'muster link --accept-source' once to replicate that cluster")
+		"correct --from, or start the link once with --accept-source to replicate that cluster")
 )
 
 // connect connects to the source. It ignores endpoints that lead to other clusters, so that one

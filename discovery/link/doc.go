@@ -49,10 +49,12 @@
 // revisions that tell a held key from one that the source has deleted. The cursor's checksum
 // includes the held values, so a replicator of release 0.9.0 resumes its watch and leaves them alone.
 //
-// The revisions of two clusters have no order. If both changed a key while the link could not see
-// which was first, the source wins, and the cursor names the key for a day. The replicator finds
-// such keys by the previous values that its writes return, and by comparing the replica with what it
-// last wrote.
+// The revisions of two clusters have no order. After it finds a local write, the replicator
+// therefore reads the source's revision. Once the watch has reached it, the cursor records that all
+// further changes are newer than the write. Until then, a change may have been delayed by a
+// partition, and the key stays held. The exception is a change that a running watch delivers before
+// the write is found or within a second after: the source is evidently connected, so it wins, and
+// the cursor names the key for a day.
 //
 // # Invalid configurations
 //

@@ -89,7 +89,7 @@ func TestLocalWritesThatRaceWithTheSourceAreNamed(t *testing.T) {
 	})
 }
 
-func TestRestartedLinkNamesChangesFromBeforeItsLastWrite(t *testing.T) {
+func TestRestartedLinkFindsChangesFromBeforeItsLastWrite(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		for _, key := range []string{"changed", "remote", "removed"} {
@@ -99,14 +99,13 @@ func TestRestartedLinkNamesChangesFromBeforeItsLastWrite(t *testing.T) {
 		us.put("/eu/config/added", "us")
 		us.put("/eu/config/changed", "us")
 		eu.put("/config/other", "eu")
-		pass(time.Second)
+		pass(2 * minWriteInterval)
 		stop()
 		eu.put("/config/changed", "new")
 		eu.put("/config/remote", "new")
 		eu.del("/config/removed")
 		us.link(eu, config)
-		equal(t, us.cursor().Overwritten.Keys, `["/eu/config/changed"]`)
-		us.holds("map[added:us changed:new other:eu remote:new]", "added")
+		us.holds("map[added:us changed:us other:eu remote:new]", "added changed")
 	})
 }
 

@@ -43,6 +43,7 @@ type centre struct {
 	mu    sync.Mutex
 	wan   dialer // the dialer for links to other centres; nil during a network partition
 	conns []net.Conn
+	thaw  chan struct{} // closed when a silent partition ends
 }
 
 func newCentre(t *testing.T, name string) *centre {
@@ -92,10 +93,45 @@ func (c *centre) dial(ctx context.Context, addr string) (net.Conn, error) {
 		return nil, errors.New("no route")
 	}
 	conn, err := c.wan(ctx, addr)
-	if err == nil {
-		c.conns = append(c.conns, conn)
+	if err != nil {
+		return nil, err
 	}
-	return conn, err
+	c.conns = append(c.conns, conn)
+	return wanConn{conn, c}, nil
+}
+
+// silence delays all traffic on the links' connections until heal is called.
+func (c *centre) silence() (heal func()) {
+	thaw := make(chan struct{})
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.thaw = thaw
+	return func() { close(thaw) }
+}
+
+// A wanConn is a link's connection to a centre.
+type wanConn struct {
+	net.Conn
+	to *centre
+}
+
+func (c wanConn) wait() {
+	c.to.mu.Lock()
+	thaw := c.to.thaw
+	c.to.mu.Unlock()
+	if thaw != nil {
+		<-thaw
+	}
+}
+
+func (c wanConn) Read(p []byte) (int, error) {
+	defer c.wait()
+	return c.Conn.Read(p)
+}
+
+func (c wanConn) Write(p []byte) (int, error) {
+	c.wait()
+	return c.Conn.Write(p)
 }
 
 func (c *centre) config(from *centre, changes ...func(*Config)) Config {

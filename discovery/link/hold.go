@@ -5,17 +5,22 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
 
+// concurrent is how long after a local write was found the source's changes still replace it,
+// although their order is unknown. It covers the round trip of the probe that orders them.
+const concurrent = time.Second
+
 // A hold is a plain key that keeps its local value, because the source's may be older.
 type hold struct {
 	source entry // what the source has
-	// late is set if the key was written after the replica was loaded. The write is then newer than
-	// the source's changes up to holds.older.
-	late bool
+	// found is when the link found a local write that followed the loading of the replica. It is zero
+	// for the other holds.
+	found time.Time
 }
 
 // holds is the state of the held keys. The replicator builds it anew on each connection.
@@ -23,7 +28,6 @@ type holds struct {
 	keys     map[string]hold // nil for the registry, and until the replica has been compared
 	named    []string        // the keys that the cursor names
 	spans    [][2]int64      // the value of Held.Spans; nil if it must be computed again
-	seen     int64           // the value of Held.Seen
 	older    int64           // a source revision that was read before the replica was loaded
 	accepted int64           // while a listing applies --accept-source, the local revision of that decision
 }
@@ -46,7 +50,7 @@ func (c *replicator) unhold(key string) {
 	}
 }
 
-// applyHolds removes the changes from b that are older than a local write. The other changes end
+// applyHolds removes the changes from b that may be older than a local write. The other changes end
 // the holds of their keys.
 func (c *replicator) applyHolds(b batch, keys []string) (remaining []string) {
 	return slices.DeleteFunc(keys, func(key string) bool {
@@ -55,13 +59,17 @@ func (c *replicator) applyHolds(b batch, keys []string) (remaining []string) {
 			return false
 		}
 		h.source = entryOf(key, b[key])
-		if !h.late || b[key].rev > c.holds.older || h.source == c.held.entries[key] {
-			c.unhold(key)
-			return false
+		switch ch := b[key]; {
+		case h.found.IsZero(), c.held.revs[key] <= c.cursor.Held.Seen, h.source == c.held.entries[key]:
+		case ch.rev > c.holds.older && ch.arrived.Sub(h.found) < concurrent:
+			c.noteOverwritten(key)
+		default:
+			c.holds.keys[key] = h
+			delete(b, key)
+			return true
 		}
-		c.holds.keys[key] = h
-		delete(b, key)
-		return true
+		c.unhold(key)
+		return false
 	})
 }
 
@@ -98,12 +106,9 @@ func (c *replicator) describeHolds(cursor *linkstate.Cursor) {
 		h.spans = linkstate.SpansOf(revs)
 	}
 
-	held := linkstate.Held{Version: linkstate.HeldVersion, Count: len(h.keys), Spans: h.spans}
+	held := linkstate.Held{Version: linkstate.HeldVersion, Count: len(h.keys), Spans: h.spans, Seen: cursor.Held.Seen}
 	for _, key := range h.named {
 		held.Keys = append(held.Keys, fmt.Sprintf("%.200q", key))
-	}
-	if held.Count > 0 {
-		held.Seen = h.seen
 	}
 	if cursor.Source.Revision == 0 {
 		held.After = cursor.Held.After
@@ -136,7 +141,7 @@ func (c *replicator) holdLocalWrites(ctx context.Context) error {
 		}
 
 		c.record(kv.Key, change{value: kv.Value}, kv.ModRevision)
-		h.late = true
+		h.found = time.Now()
 		if h.source == c.held.entries[kv.Key] {
 			c.unhold(kv.Key)
 		} else {

@@ -133,7 +133,77 @@ func TestABackupThatIsAheadOfTheReplicaDoesNotUndoAFailover(t *testing.T) {
 		eu.restoreFrom(eu.member.View())
 		eu.fill("3", "b")
 		eu.reconnect()
-		us.holds("map[a:us b:3 c:2]", "a")
+		us.holds("map[a:us b:us c:2]", "a b")
+	})
+}
+
+// outages are the ways in which the source's changes reach the link late. Each returns the function
+// that ends it.
+var outages = map[string]func(us, eu *centre, stop func() error) func(){
+	"partition":        func(_, eu *centre, _ func() error) func() { eu.cut(); return eu.heal },
+	"silent partition": func(_, eu *centre, _ func() error) func() { return eu.silence() },
+	"partition and compactions": func(us, eu *centre, _ func() error) func() {
+		eu.cut()
+		return func() { us.compact(); eu.compact(); eu.heal() }
+	},
+	"stopped link": func(us, eu *centre, stop func() error) func() {
+		stop()
+		return func() { us.link(eu, config) }
+	},
+}
+
+func TestChangesThatArriveLateDoNotUndoAFailover(t *testing.T) {
+	for name, begin := range outages {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				us, eu := newCentre(t, "us"), newCentre(t, "eu")
+				eu.fill("1", "again", "changed", "deleted", "other", "slip")
+				stop := us.link(eu, config)
+				us.put("/eu/config/again", "slip")
+				us.put("/eu/config/slip", "slip")
+				pass(2 * time.Second)
+
+				// The changes of the source are known to be newer than the slips.
+				end := begin(us, eu, stop)
+				eu.fill("2", "again", "changed", "new", "other", "slip")
+				eu.del("/config/deleted")
+				for _, key := range []string{"again", "changed", "deleted", "new"} {
+					us.put("/eu/config/"+key, "us")
+				}
+				pass(3 * time.Second)
+				end()
+				pass(2 * maxRetry)
+				const failover = "map[again:us changed:us deleted:us new:us other:2 slip:2]"
+				us.holds(failover, "again changed deleted new")
+				equal(t, us.cursor().Overwritten.Keys, "[]")
+
+				eu.cut()
+				eu.reconnect()
+				us.holds(failover, "again changed deleted new")
+
+				eu.fill("3", "changed")
+				pass(time.Second)
+				us.holds("map[again:us changed:3 deleted:us new:us other:2 slip:2]", "again deleted new")
+				us.link(eu, config, accepting)
+				pass(2 * time.Second)
+				us.holds("map[again:2 changed:3 new:2 other:2 slip:2]", "")
+			})
+		})
+	}
+}
+
+func TestAConnectedSourceReplacesASlipAfterAnyDelay(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
+		eu.fill("1", "a")
+		us.link(eu, config)
+		for delay := time.Duration(0); delay < 4*time.Second; delay += 130 * time.Millisecond {
+			us.put("/eu/config/a", "slip")
+			pass(delay)
+			eu.fill(delay.String(), "a")
+			pass(100 * time.Millisecond)
+			us.holds(fmt.Sprintf("map[a:%v]", delay), "")
+		}
 	})
 }
 

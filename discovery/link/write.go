@@ -36,7 +36,9 @@ var (
 type change struct {
 	value   []byte
 	deleted bool
-	rev     int64 // the source revision of a change from the watch
+	// The source revision and the time of arrival of a change from the watch.
+	rev     int64
+	arrived time.Time
 }
 
 func (ch change) op(key string, opts ...sdk.Option) sdk.Op {

@@ -52,7 +52,8 @@ func (c Cursor) Holding() string {
 	case c.To == "":
 		return "the source cluster was restored or bootstrapped again, so deletions from the replica are postponed until " + c.Replaced.Add(HoldDeletes).UTC().Format(time.RFC3339)
 	}
-	return "the source cluster was restored or bootstrapped again, so deletions from the replica are postponed until you run 'muster link --accept-source'"
+	return "the source cluster was restored or bootstrapped again, so deletions from the replica are postponed until " +
+		"you start the link once with --accept-source"
 }
 
 // Problems returns one line for each problem that the replicator reports.

@@ -52,9 +52,9 @@ func (s *secureSite) recordKeyLink() {
 	link := s.startKeyLink()
 	s.copyValue("1")
 
-	// The cursor names a key that both clusters have changed in an unknown order.
+	// The cursor names a key whose local deletion the link has undone.
 	s.stop(link)
-	put(s.T, connect(s.T, plainMember), "/eu/a", "local")
+	s.run(plainCtl + "del /eu/a")
 	put(s.T, connect(s.T, sourceMember), "/config/a", "2")
 	link = s.startKeyLink()
 	s.copyValue("2")

@@ -1,6 +1,8 @@
 package keysync
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -70,6 +72,17 @@ func ParseAtMost(r io.Reader, maxKeys int) (*File, error) {
 
 // Len returns the number of keys in the file.
 func (f *File) Len() int { return len(f.entries) }
+
+// Digest returns a short hash of the file's format, prefix and keys. Comments and layout do not
+// affect it.
+func (f *File) Digest() string {
+	h := sha256.New()
+	fmt.Fprintf(h, "%t %q\n", f.Consul, f.Prefix)
+	for _, e := range f.entries {
+		fmt.Fprintf(h, "%q %d %d %s", e.key, e.flags, len(e.value), e.value)
+	}
+	return hex.EncodeToString(h.Sum(nil)[:8])
+}
 
 // Folder returns the innermost folder that holds all the file's keys, or "".
 func (f *File) Folder() string {

@@ -17,7 +17,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// ErrStalePreview reports that the cluster cannot tell what has changed since Options.Previewed.
+// ErrStalePreview reports that a plan might differ from the one that was previewed, as when the
+// cluster cannot tell what has changed since Options.Previewed.
 var ErrStalePreview = errors.New("the preview is out of date")
 
 // skipDeletedAfterPreview drops the creation of each key that was deleted after the revision

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -8,11 +9,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/cmd/internal/keysync"
+	"github.com/musterhq/muster/internal/base/termescape"
 )
 
 type importFlags struct {
 	syncFlags
 	prefix, sourcePrefix string
+	digest               string
 	prune, force         bool
 }
 
@@ -24,7 +27,8 @@ func importCommand(g *globals) *cobra.Command {
 		Long: `Write the keys of a file from 'export' or 'consul kv export'. If FILE is -, read standard input.
 
 The command shows what would change; --yes applies it. The command that the preview prints leaves
-alone the keys that changed since. The whole file is checked before anything is written.
+alone the keys that changed since, and fails if the file has changed. The whole file is checked
+before anything is written.
 
 Other keys are kept unless --prune is given, and leased keys are never touched. As with
 'undo', a large import is not atomic, stops at a concurrent change, and is safe to repeat. Queues,
@@ -42,6 +46,7 @@ PREFIX/ and keys beside that folder would be deleted, as /shop would delete /sho
 	cmd.Flags().StringVar(&o.sourcePrefix, "source-prefix", "", "the `prefix` that was exported, which Consul's files do not record")
 	cmd.Flags().BoolVar(&o.prune, "prune", false, "also delete the keys under the prefix that the file lacks")
 	cmd.Flags().BoolVar(&o.force, "force", false, "prune even with an empty file, or beside the file's folder")
+	cmd.Flags().StringVar(&o.digest, digestFlag, "", "fail unless the file still has this `digest` from a preview")
 	cmd.RunE = g.runSync(func(ctx context.Context, v *invocation, args []string) error {
 		if len(args) != 1 || args[0] == "" {
 			return badArgs("import needs one argument: the file, or - for standard input")
@@ -57,6 +62,7 @@ PREFIX/ and keys beside that folder would be deleted, as /shop would delete /sho
 		if err != nil {
 			return &failure{code: exitInput, text: fmt.Sprintf("%s: %v", r.Source, err), hint: "nothing was changed", cause: err}
 		}
+		job := syncJob{argument: args[0], flags: o.local, digest: file.Digest(), folderRemedy: o.folderRemedy(file)}
 		if err := o.place(v, file); err != nil {
 			return err
 		}
@@ -64,13 +70,37 @@ PREFIX/ and keys beside that folder would be deleted, as /shop would delete /sho
 		if err != nil {
 			return err
 		}
-		return o.sync(ctx, v, c, r, syncJob{args[0], o.local, func(options keysync.Options) (*keysync.Plan, error) {
+		job.plan = func(options keysync.Options) (*keysync.Plan, error) {
+			if v.cmd.Flags().Changed(digestFlag) && o.digest != job.digest {
+				return nil, fmt.Errorf("%w: the file has changed", keysync.ErrStalePreview)
+			}
 			options.Force = o.force
 			return c.PlanImport(ctx, file, o.prune, options)
-		}})
+		}
+		return o.sync(ctx, v, c, r, job)
 	})
 	return cmd
 }
+
+// folderRemedy says how to end the prefix in a slash. Adding one only to --prefix would rename the
+// keys, unless the exported prefix has one. The file must not have been placed yet.
+func (o *importFlags) folderRemedy(file *keysync.File) string {
+	exported := cmp.Or(o.sourcePrefix, file.Prefix)
+	var steps []string
+	switch folder := exported + "/"; {
+	case isFolderPrefix(exported):
+	case strings.HasPrefix(file.Folder(), folder):
+		steps = append(steps, "use --source-prefix "+termescape.ShellWord(folder))
+	default:
+		steps = append(steps, "export "+termescape.ShellWord(folder)+" instead")
+	}
+	if !isFolderPrefix(o.prefix) {
+		steps = append(steps, "use --prefix "+termescape.ShellWord(o.prefix+"/"))
+	}
+	return strings.Join(steps, " and ")
+}
+
+func isFolderPrefix(p string) bool { return p == "" || strings.HasSuffix(p, "/") }
 
 // place applies --source-prefix and --prefix to the file.
 func (o *importFlags) place(v *invocation, file *keysync.File) error {
@@ -89,7 +119,7 @@ func (o *importFlags) place(v *invocation, file *keysync.File) error {
 	if !given("prefix") {
 		return nil
 	}
-	if isFolder := func(p string) bool { return p == "" || strings.HasSuffix(p, "/") }; isFolder(file.Prefix) && !isFolder(o.prefix) {
+	if isFolderPrefix(file.Prefix) && !isFolderPrefix(o.prefix) {
 		v.notef("Warning: --prefix does not end in a slash, so a key named %s becomes %s.\n", file.Prefix+"x", o.prefix+"x")
 	}
 	return wrapFailure(exitInput, "", file.Move(o.prefix))

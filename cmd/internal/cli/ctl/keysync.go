@@ -38,6 +38,7 @@ type typedFlag struct{ name, words string }
 const (
 	systemFlag    = "include-system"
 	previewedFlag = "previewed"
+	digestFlag    = "digest"
 )
 
 func (o *syncFlags) register(cmd *cobra.Command) {
@@ -69,7 +70,7 @@ func (o *syncFlags) record(cmd *cobra.Command, _ []string) {
 // typedFlags returns the flags that are set, as shell words. It leaves out secrets and the flags
 // that only affect the output.
 func typedFlags(flags *pflag.FlagSet) (typed []typedFlag) {
-	omitted := []string{"password", "auth-jwt-token", "write-out", "limit", "yes", "check", previewedFlag}
+	omitted := []string{"password", "auth-jwt-token", "write-out", "limit", "yes", "check", previewedFlag, digestFlag}
 	flags.VisitAll(func(f *pflag.Flag) {
 		if !f.Changed || slices.Contains(omitted, f.Name) {
 			return
@@ -159,6 +160,9 @@ type syncJob struct {
 	argument string
 	flags    []typedFlag
 	plan     func(keysync.Options) (*keysync.Plan, error)
+	// For an import, digest identifies the file's keys, and folderRemedy says how to add a slash to
+	// its prefix.
+	digest, folderRemedy string
 }
 
 // sync makes a plan and prints it, and applies it if --yes is given. The caller sets r.Source.
@@ -177,8 +181,11 @@ func (o *syncFlags) sync(ctx context.Context, v *invocation, c keysync.Cluster, 
 		return err
 	}
 
-	previewed := revisionFlag(previewedFlag, cmp.Or(o.previewed, plan.Revision))
-	r.Command = o.commandLine(v, v.cmd.Name(), job.argument, append(slices.Clip(job.flags), previewed), true)
+	confirming := append(slices.Clip(job.flags), revisionFlag(previewedFlag, cmp.Or(o.previewed, plan.Revision)))
+	if job.digest != "" {
+		confirming = append(confirming, typedFlag{digestFlag, "--" + digestFlag + " " + job.digest})
+	}
+	r.Command = o.commandLine(v, v.cmd.Name(), job.argument, confirming, true)
 	limit := o.limit
 	if v.g.format == "json" && !v.cmd.Flags().Changed("limit") {
 		limit = 0
@@ -193,7 +200,7 @@ func (o *syncFlags) sync(ctx context.Context, v *invocation, c keysync.Cluster, 
 	}
 	if plan.Refusal != nil || len(plan.Changes) == 0 {
 		r.Command = ""
-		return errors.Join(v.print(r), refusalFailure(plan.Refusal))
+		return errors.Join(v.print(r), job.refusalFailure(plan.Refusal))
 	}
 	if !o.yes {
 		return v.print(r)
@@ -283,7 +290,7 @@ func (o *syncFlags) reverseCommand(
 }
 
 // refusalFailure reports that a plan was refused before its first write. It returns nil for nil.
-func refusalFailure(err error) error {
+func (job syncJob) refusalFailure(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -292,7 +299,7 @@ func refusalFailure(err error) error {
 	case errors.Is(err, keysync.ErrPruneEmpty):
 		hint += "; check that the export named the right prefix, or add --force to delete the keys"
 	case errors.Is(err, keysync.ErrPruneSiblings):
-		hint += "; end the prefix in a slash to prune only that folder, or add --force to delete those keys too"
+		hint += "; " + job.folderRemedy + " to prune only that folder, or add --force to delete those keys too"
 	case errors.Is(err, sdk.ErrPermissionDenied):
 		hint += "; grant the permission through a role, or use another --user"
 	case errors.Is(err, sdk.ErrNoSpace):

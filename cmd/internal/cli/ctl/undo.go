@@ -136,7 +136,7 @@ func (o *undoFlags) run(ctx context.Context, v *invocation, args []string) error
 		}
 		return plan, err
 	}
-	return o.sync(ctx, v, c, r, syncJob{args[0], flags, makePlan})
+	return o.sync(ctx, v, c, r, syncJob{argument: args[0], flags: flags, plan: makePlan})
 }
 
 // stateAt returns the state at m, from the archive if there is one. See readArchive for timeline.

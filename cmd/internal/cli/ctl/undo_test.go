@@ -110,6 +110,7 @@ func TestUndoExportAndImport(t *testing.T) {
 	}{
 		{"the printed commands apply and reverse an undo", testUndoCommands},
 		{"a confirmation keeps what changed after the preview", testConfirmation},
+		{"a confirmation refuses another file", testChangedFile},
 		{"pruning spares what the file never covered", testPruneRefusals},
 		{"a partial undo says how to go on", testPartialUndo},
 		{"an export is private, and complete or absent", testExportFile},
@@ -171,6 +172,31 @@ func testConfirmation(r *syncRig) {
 	}
 }
 
+func testChangedFile(r *syncRig) {
+	r.put("old", "/edit/1", "/edit/2")
+	file := r.ok("export /edit/")
+	r.put("bad", "/edit/1")
+	r.input = file
+	confirm := r.suggested(r.ok("import - --prune", "0 to create, 1 to change, 0 to delete"))
+
+	for _, edit := range [][2]string{
+		{`"/edit/2" = "old"`, ""},
+		{`2" = "old"`, `2" = "new"`},
+		{`2" = "old"`, `2o" = "ld"`},
+		{`prefix "/edit/"`, `prefix "/"`},
+	} {
+		r.input = strings.Replace(file, edit[0], edit[1], 1)
+		refusal := r.run(r.Context(), confirm, exitError, "the file has changed")
+		r.expectKeys("/edit/", "/edit/1 bad /edit/2 old")
+		_, again, _ := strings.Cut(refusal, "run: etcdctl ")
+		r.ok(again, "Nothing was changed")
+	}
+
+	// A repeated export differs in its comment.
+	r.input = strings.Replace(file, "# revision ", "# revision 1", 1)
+	r.ok(confirm, "0 created, 1 changed, 0 deleted")
+}
+
 func testStalePreview(r *syncRig) {
 	undo := fmt.Sprint("undo /stale/ --to ", r.put("old", "/stale/1", "/stale/2"))
 	r.input = r.ok("export /stale/")
@@ -204,7 +230,11 @@ func testPruneRefusals(r *syncRig) {
 	r.put("v", "/shop/2")
 	r.ok("import - --prune --yes", "1 deleted")
 	r.put("v", "/shop/2", "/shopping/cart")
-	r.run(r.Context(), "import - --prune --yes", exitError, "1 key beside /shop/ (/shopping/)", "in a slash", "--force")
+	r.run(r.Context(), "import - --prune --yes", exitError, "1 key beside /shop/ (/shopping/)", "--force")
+	r.input = r.ok("export /shop")
+	r.put("v", "/shopping/list")
+	r.run(r.Context(), "import - --prune --yes", exitError, "export /shop/ instead to prune")
+	r.ok("del /shopping/list")
 	r.expectKeys("/shop", "/shop/1 v /shop/2 v /shopping/cart v")
 	r.input = withSlash
 	r.ok("import - --prune --yes")
@@ -212,6 +242,12 @@ func testPruneRefusals(r *syncRig) {
 	r.input = withoutSlash
 	r.ok("import - --prune --yes --force")
 	r.expectKeys("/shop", "/shop/1 v")
+
+	r.put("v", "app/1", "app/2", "apple/1")
+	r.input = `[{"key": "app/1", "value": "dg=="}]`
+	r.run(r.Context(), "import - --prune --yes --source-prefix app", exitError, "use --source-prefix app/ ", "--force")
+	r.ok("import - --prune --yes --source-prefix app/")
+	r.expectKeys("app", "app/1 v apple/1 v")
 
 	r.put("v", "feature.a")
 	r.input = r.ok("export feature.")

@@ -20,8 +20,11 @@ import (
 // lock serves both lock and election requests. An election is implemented as a lock: the leader is
 // the lock's holder, and stores its value in its key.
 func (c *call) lock(ctx context.Context) error {
-	prefix, lane := waitqueue.Locate(c.q.PathValue("name"))
 	return c.grant(ctx, func(s *sdk.Session) (acquired, error) {
+		prefix, lane := waitqueue.Locate(c.q.PathValue("name"))
+		if lane != "" && c.cfg.OlderPeers != nil && c.cfg.OlderPeers(ctx) {
+			lane = ""
+		}
 		place, err := await(ctx, c, func(ctx context.Context, wait bool) (*waitqueue.Waiter, error) {
 			enter := waitqueue.EnterIfEmpty
 			if wait {

@@ -27,7 +27,7 @@ type rig struct {
 	api       *httpapi.API
 }
 
-func newRig(t *testing.T) rig {
+func newRig(t *testing.T, adjust ...func(*httpapi.Config)) rig {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
@@ -39,7 +39,11 @@ func newRig(t *testing.T) rig {
 			Endpoints: []string{"in-process:0"}, Dial: local.Dial(access.Part{Name: "recipes"}),
 		}))
 		defer client.Close()
-		api := httpapi.New(ctx, httpapi.Config{Client: client, Lasting: local.Lasting})
+		config := httpapi.Config{Client: client, Lasting: local.Lasting}
+		for _, f := range adjust {
+			f(&config)
+		}
+		api := httpapi.New(ctx, config)
 		defer api.Close()
 		mounted <- must.Get(api, api.Mount(local.Handle))
 		local.Serving()

@@ -47,6 +47,8 @@ type reply struct {
 	History  *history.Part     `json:"history,omitempty"`
 	// QuorumFor is how long the member has had a quorum without a break. It accompanies Health.
 	QuorumFor time.Duration `json:"quorum_for,omitempty"`
+	// SlashLocks is set in every reply, except by release 0.9.0; see [OlderPeers].
+	SlashLocks bool `json:"slash_locks,omitempty"`
 
 	err      error // set if the query failed
 	received time.Time
@@ -57,6 +59,7 @@ type reply struct {
 const maxRevs = 40000
 
 func (a *API) localReply(q peerQuery) (r reply) {
+	r.SlashLocks = true
 	j := &a.member.Journal
 	for _, rev := range q.Revs {
 		if w, ok := j.Lookup(rev); ok {

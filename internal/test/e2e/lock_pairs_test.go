@@ -18,7 +18,8 @@ import (
 type contender struct {
 	name    string
 	acquire acquireFunc
-	// If a name ends in a slash, a client of etcd does not wait for a holder that trims the slash.
+	// If a name ends in a slash, a client of etcd does not wait for a holder that trims the slash, as
+	// HTTP does beside a member of release 0.9.0.
 	etcd, trims bool
 }
 

@@ -96,7 +96,7 @@ func (a *agent) awaitLoaded(ctx context.Context) {
 // It sets the logging flags from their environment variables. verbose overrides the log level.
 func runStandalone(cmd *cobra.Command, c *settings, verbose bool) error {
 	if err := cmp.Or(config.BindLog(cmd.Flags()), config.CheckDaemon(cmd.Flags())); err != nil {
-		return err
+		return systemd.Final(err)
 	}
 	if verbose {
 		c.log.Level = "debug"

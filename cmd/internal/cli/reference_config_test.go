@@ -107,13 +107,14 @@ A program does not start with one of these, and its error names the remedy:
 - An unknown variable that one character separates from that of an unset flag, such as MUSTER_DATADIR, or
   ETCDCTL_ENDPOINT for "muster ctl". Kubernetes' service links and the variables of Muster's other programs are exempt.
   Under the name "etcdctl", the command runs.
-- A path or name that ends in a comment, such as "/data # fast disk" in an environment file.
+- A path or name that ends in a comment, such as "/data # fast disk" in an environment file. A directory or name in a
+  flag is checked too, because a unit may fill the flag from that file.
 - In a variable or a file, a path, name, tag or prefix that begins with a typographic quote, such as "“/data”", and a
   list item with a full-width comma, such as "[a，b]".
 
-To use such a value on purpose, pass it as a flag, or quote it in the YAML file. Keys, labels, passwords, commands,
-API requests and paths that already exist may hold any character. A mistyped file in "--services-dir" does not stop
-the agent, which keeps the file's last valid version.`))
+To use such a value on purpose, quote it in the YAML file, or create the directory first. Flags accept typographic
+quotes and full-width commas. Keys, labels, passwords, commands, API requests and paths that already exist may hold any
+character. A mistyped file in "--services-dir" does not stop the agent, which keeps the file's last valid version.`))
 	for _, d := range documentedDaemons {
 		fmt.Fprintf(&b, "## %s\n\nThese are the settings of [`muster %s`](commands.md#muster-%s).\n%s", d.title, d.command, strings.ReplaceAll(d.command, " ", "-"), prose(d.intro))
 		for _, s := range help.Sections(findCommand(t, d.command)) {

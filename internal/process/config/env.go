@@ -75,7 +75,7 @@ func Prefixed(getenv func(string) string, prefixes ...string) Lookup {
 }
 
 // Bind sets each flag that has not been set yet to the value of its environment variable. It
-// reports every invalid or evidently mistyped value, with the name of the variable.
+// reports every invalid or evidently mistyped value, with the name of the variable or flag.
 func Bind(fs *pflag.FlagSet, lookup Lookup) error {
 	var errs []error
 	fs.VisitAll(func(f *pflag.Flag) { errs = append(errs, BindFlag(fs, f, lookup)) })
@@ -84,8 +84,11 @@ func Bind(fs *pflag.FlagSet, lookup Lookup) error {
 
 // BindFlag is like [Bind] for one flag of fs.
 func BindFlag(fs *pflag.FlagSet, f *pflag.Flag, lookup Lookup) error {
+	if f.Changed {
+		return checkArgument(f)
+	}
 	name, value := lookup(f.Name)
-	if f.Changed || value == "" {
+	if value == "" {
 		return nil
 	}
 	if err := checkTyping(f, name, value); err != nil {

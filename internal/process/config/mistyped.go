@@ -119,14 +119,31 @@ func checkTyping(f *pflag.Flag, name, value string) error {
 	}
 
 	problem, remedy := typo.Punctuation(value, IsList(f))
+	flagHelps := !f.Hidden
 	if typo.HasComment(value) {
-		problem, remedy = "ends in a comment, which would be a part of its value", "put the comment on its own line"
+		problem, remedy = endsInComment, "put the comment on its own line"
+		flagHelps = flagHelps && !locatesData.MatchString(f.Name)
 	}
 	if problem == "" {
 		return nil
 	}
-	if !f.Hidden {
+	if flagHelps {
 		remedy += ", or use --" + f.Name + " if the value is right"
 	}
 	return fmt.Errorf("environment variable %s %s: %s", name, problem, remedy)
+}
+
+const endsInComment = "ends in a comment, which would be a part of its value"
+
+// locatesData matches the flags for which a mistyped value selects a new directory or identity.
+var locatesData = regexp.MustCompile(`(^|-)(dir|name)$|^to$`)
+
+// checkArgument returns an error if a directory or name on the command line ends in a comment. A
+// unit with "--data-dir ${DIR}" passes on the comments of its environment file.
+func checkArgument(f *pflag.Flag) error {
+	if !locatesData.MatchString(f.Name) || !typo.HasComment(f.Value.String()) {
+		return nil
+	}
+	return Invalid(fmt.Errorf("--%s %s: remove the comment, or create the directory if it is a part of its name",
+		f.Name, endsInComment))
 }

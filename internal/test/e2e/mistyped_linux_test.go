@@ -66,6 +66,12 @@ func TestEveryProgramRefusesMistypedSettings(t *testing.T) {
 
 		"MUSTER_LOGLEVEL=warn" + run + "registrar run --name w --worker --endpoints " + addr: "MUSTER_LOG_LEVEL",
 
+		run + "server validate --data-dir 'd # disk'":             "--data-dir ends in a comment",
+		run + "server validate --name 'm1 # first'":               "--name ends in a comment",
+		run + "agent validate --data-dir 'd # disk'":              "--data-dir ends in a comment",
+		run + "backup run --to 'b # disk' --endpoints " + addr:    "--to ends in a comment",
+		run + "link eu --data-dir 'd # disk' --endpoints " + addr: "--data-dir ends in a comment",
+
 		"echo 'pin: web，db' >a.yaml;" + run + "agent validate a.yaml":                           "full-width comma",
 		"echo 'services: [{name: “w”}]' >r;" + run + "registrar --config r --endpoints " + addr: "typographic",
 
@@ -75,6 +81,14 @@ func TestEveryProgramRefusesMistypedSettings(t *testing.T) {
 		refuses(t, sh, command, want)
 	}
 
+	for _, daemon := range []string{"agent", "registrar run --name w --worker", "gateway start", "grpc-proxy start"} {
+		supervised := "NOTIFY_SOCKET=$PWD/none MUSTER_ENDPOINT=" + addr + run + daemon
+		if got := sh.Run(t, supervised+" 2>/dev/null || echo $?"); strings.TrimSpace(got) != "78" {
+			t.Errorf("%s exited with %q under systemd; want 78", daemon, got)
+		}
+	}
+
+	sh.Run(t, "mkdir 'd # disk' && muster agent validate --data-dir 'd # disk'")
 	sh.Run(t, "ETCDCTL_ENDPOINTS="+addr+" muster ctl get k")
 	sh.Run(t, "MUSTER_KEYS=http://"+addr+" MUSTER_ENDPOINT=x muster agent validate --endpoints "+addr)
 	sh.Run(t, "ln -s "+muster+" etcdctl; ETCDCTL_DIALTIMEOUT=1s ./etcdctl get k --endpoints "+addr)
@@ -89,6 +103,8 @@ func TestArgumentsAreNotDroppedOrReinterpreted(t *testing.T) {
 		"ctl topic publish t </dev/null":            "standard input is empty",
 		"ctl topic subscribe t --cursor ''":         "--cursor is empty",
 		"registrar run --name w --worker --tag a,b": "use --tag a --tag b",
+
+		"registrar run --name w --worker --tag 'a, b c,'": "use --tag a --tag 'b c'\n",
 	} {
 		refuses(t, sh, run+"muster "+command, want)
 	}
@@ -118,6 +134,7 @@ for (const options of [{ dedup_id: 'a' }, 30]) {
     () => c.work('q', job, options), () => c.publish('t', 'v', options), () => c.subscribe('t', job, options),
   ]) await assert.rejects(async () => call(), /TypeError: (unknown option dedup_id|the options must be)/, String(call))
 }
+await assert.rejects(c.subscribe('t', job, { cursor: '' }), /TypeError: the cursor is empty/)
 await assert.rejects(c.lookup('web', { port: 'http' }), TypeError)
 for (const check of [false, true]) {
   await assert.rejects(c.register('web', 'a', '127.0.0.1', 80, { check, tag: 'a' }), /tag/)

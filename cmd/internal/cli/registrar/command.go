@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 	"github.com/musterhq/muster/internal/process/config"
+	"github.com/musterhq/muster/internal/process/systemd"
 	"github.com/musterhq/muster/internal/process/trustedexec"
 	lib "github.com/musterhq/muster/registrar"
 )
@@ -81,7 +82,7 @@ func (f *storeFlags) apply(cfg *lib.Config) (err error) {
 			f.variables.Settled = []string{"endpoints"}
 		}
 		if err := f.variables.Check(config.ParseEnv(os.Environ())); err != nil {
-			return err
+			return systemd.Final(err)
 		}
 		if f.agent.Identity, err = f.loadIdentity(c.User != "" || c.TLS.Cert != ""); err != nil {
 			return err

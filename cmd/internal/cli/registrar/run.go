@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/support/help"
 	"github.com/musterhq/muster/internal/base/parse"
+	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/process/config"
 	"github.com/musterhq/muster/internal/registry"
 	lib "github.com/musterhq/muster/registrar"
@@ -181,8 +182,7 @@ func (f *runFlags) config() (lib.Config, error) {
 	for _, tag := range f.tags {
 		// A tag with '=' is a setting for a program such as Traefik.
 		if strings.Contains(tag, ",") && !strings.Contains(tag, "=") {
-			return lib.Config{}, fmt.Errorf("--tag %s looks like a list: use --tag %s",
-				tag, strings.ReplaceAll(tag, ",", " --tag "))
+			return lib.Config{}, fmt.Errorf("--tag %s looks like a list: %s", tag, adviseOnTags(tag))
 		}
 	}
 	for _, m := range f.meta {
@@ -250,4 +250,18 @@ func childEnv(url, socket string) []string {
 		env = append(env, "MUSTER_REGISTRAR_SOCKET="+socket)
 	}
 	return env
+}
+
+// adviseOnTags returns the advice to give each item of a comma-separated list its own flag.
+func adviseOnTags(list string) string {
+	var flags []string
+	for item := range strings.SplitSeq(list, ",") {
+		if item = strings.TrimSpace(item); item != "" {
+			flags = append(flags, "--tag "+termescape.ShellWord(item))
+		}
+	}
+	if len(flags) == 0 {
+		return "omit the flag"
+	}
+	return "use " + strings.Join(flags, " ")
 }

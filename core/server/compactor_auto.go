@@ -90,30 +90,36 @@ func (in *Insight) Retention() string { return in.server.retentionInForce() }
 // recordAutoCompaction makes "auto" the default retention of a new cluster. It runs on the
 // cluster's initial members.
 //
-// An initial member may start long after the others, when the cluster is no longer new. A member
-// therefore proposes the setting only if it is the leader or the store is still unwritten.
-// Followers propose it too, in case the first leader stops before doing so.
+// Only a leader may propose the setting. A follower waits for it, and takes over if the first leader
+// stops before proposing it. The follower gives up if the store has been written, or if another
+// member has led for longer than a stopped leader can seem to: the cluster is then no longer new.
 func (s *Server) recordAutoCompaction(ctx context.Context) {
 	leads := func() bool { return s.node.Leader() == s.node.ID() }
 	if s.node.WaitReady(ctx) != nil || !leads() && s.node.View().KV.Rev() > 1 {
 		return
 	}
-	const followerAttempts = 10
-	var err error
-	for attempt := 0; attempt < followerAttempts || leads(); attempt++ {
-		if s.node.View().Settings.AutoCompaction > 0 {
+
+	body := machine.Settings{AutoCompaction: 1}.Encode()
+	for followed := time.Duration(0); s.node.View().Settings.AutoCompaction == 0; {
+		switch {
+		case leads():
+			if _, err := s.node.Propose(ctx, machine.SetSettings, body, auth.Root, 0); err == nil {
+				s.log.Info("enabled automatic compaction for the new cluster: "+
+					"old revisions are discarded when the store nears its quota",
+					"auto-compaction-retention", retentionAuto)
+				return
+			}
+		case followed > 3*s.cfg.ElectionTimeout:
+			s.log.Warn("the new cluster keeps all history, because its leader has not stored auto as the retention",
+				"remedy", "set --auto-compaction-retention auto on all members")
 			return
+		case s.node.Leader() != 0:
+			followed += s.cfg.HeartbeatInterval
 		}
-		_, err = s.node.Propose(ctx, machine.SetSettings, machine.Settings{AutoCompaction: 1}.Encode(), auth.Root, 0)
-		if err == nil {
-			s.log.Info("enabled automatic compaction for the new cluster: old revisions are discarded when the store nears its quota", "auto-compaction-retention", retentionAuto)
-			return
-		}
-		if !retry.Sleep(ctx, time.Second) {
+		if !retry.Sleep(ctx, s.cfg.HeartbeatInterval) {
 			return
 		}
 	}
-	s.log.Warn("cannot confirm that the cluster stored the --initial-auto-compaction-retention setting", "error", err, "remedy", "set --auto-compaction-retention auto on all members")
 }
 
 // compactUnderPressure implements the "auto" retention setting. It compacts only while this member

@@ -200,6 +200,19 @@ func TestAnInitialMemberThatStartsLateLeavesTheRetentionAlone(t *testing.T) {
 	}
 }
 
+func TestAFollowerIsReadyAlthoughTheFirstLeaderRecordsNoRetention(t *testing.T) {
+	start := initialMembers(t, 3)
+	first, _ := start(0, initialNone), start(1, initialNone)
+	waitUntil(t, "a leader", func() bool { return first.node.Leader() != 0 })
+
+	began := time.Now()
+	follower := start(2)
+	<-follower.Ready()
+	if took, got := time.Since(began), follower.retentionInForce(); took >= mountTimeout || got != "0" {
+		t.Errorf("ready after %v with the retention %s, want less than %v and 0", took, got, mountTimeout)
+	}
+}
+
 func TestAnExistingEmptyClusterIsNotBootstrapping(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -90,7 +90,14 @@ func TestMemberAddKeepsTheQuorumWithoutTheMembersOwnCheck(t *testing.T) {
 	add := "muster ctl member add m4 --peer-urls http://" + freePort(t)
 	wantText(t, refusedAddition(t, sh, add), "start or remove")
 
+	// A frozen member keeps its connections.
 	c.Members[2].Start(t)
+	awaitPrinted(t, sh, "muster ctl endpoint health --cluster 2>&1 | grep -c 'is healthy'", "3")
+	c.Members[2].Pause(t)
+	awaitPrinted(t, sh, "muster ctl put has quorum", "OK")
+	wantText(t, refusedAddition(t, sh, add), "start or remove")
+
+	c.Members[2].Resume(t)
 	awaitPrinted(t, sh, add, "added to cluster")
 	sh.Run(t, "muster ctl put still writable")
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 
@@ -46,8 +47,8 @@ func (v *invocation) checkQuorumWithout(ctx context.Context, name, peerURLs stri
 	}
 }
 
-// runningMembers returns those of members that have started, and are connected to one of the
-// endpoints. If no endpoint shows its metrics, all that have started count.
+// runningMembers returns those of members that have started, are not frozen, and are connected to one
+// of the endpoints. If no endpoint shows its metrics, connections are not considered.
 func (v *invocation) runningMembers(ctx context.Context, members []*pb.Member) []*pb.Member {
 	started := slices.DeleteFunc(slices.Clone(members), func(m *pb.Member) bool { return m.GetName() == "" })
 	security, err := v.g.tlsConfig()
@@ -57,6 +58,7 @@ func (v *invocation) runningMembers(ctx context.Context, members []*pb.Member) [
 
 	web := &http.Client{Timeout: v.g.commandTimeout / 4, Transport: &http.Transport{TLSClientConfig: security}}
 	defer web.CloseIdleConnections()
+	started = withoutFrozen(ctx, web, started)
 	scrapes := make([]metrics, len(v.g.endpoints))
 	inParallel(v.g.endpoints, func(i int, endpoint string) {
 		scrapes[i], _ = v.scrapeMetrics(ctx, web, withScheme(endpoint, security != nil))
@@ -70,6 +72,39 @@ func (v *invocation) runningMembers(ctx context.Context, members []*pb.Member) [
 		return started
 	}
 	return slices.DeleteFunc(started, func(m *pb.Member) bool { return !slices.Contains(seen, m.GetID()) })
+}
+
+// withoutFrozen removes the members at whose client URL a request times out, because a frozen member
+// keeps its connections to its peers. A majority has just answered a read, so if half of the members
+// time out, this machine merely cannot reach them, and none is removed.
+func withoutFrozen(ctx context.Context, web *http.Client, members []*pb.Member) []*pb.Member {
+	timedOut := make([]bool, len(members))
+	inParallel(members, func(i int, m *pb.Member) {
+		timedOut[i] = len(m.GetClientURLs()) > 0 && timesOut(ctx, web, m.GetClientURLs()[0]+"/version")
+	})
+	var others []*pb.Member
+	for i, m := range members {
+		if !timedOut[i] {
+			others = append(others, m)
+		}
+	}
+	if len(others) <= len(members)/2 {
+		return members
+	}
+	return others
+}
+
+// timesOut reports whether a GET of url gets neither a response nor an error in time.
+func timesOut(ctx context.Context, web *http.Client, url string) bool {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
+	if err != nil {
+		return false
+	}
+	resp, err := web.Do(req)
+	if err == nil {
+		_ = resp.Body.Close() // nothing is read
+	}
+	return os.IsTimeout(err)
 }
 
 // stepsWithoutVote says how to add a member so that it votes only once it has caught up.

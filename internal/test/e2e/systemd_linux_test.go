@@ -228,6 +228,12 @@ func TestSystemdUnitsAndSettingsAreValid(t *testing.T) {
 	verifyUnit(t, analyze, "web.service", registrarGuideUnit(t))
 }
 
+func TestTheMembersUnitWaitsForTheDiskOfItsDataDirectory(t *testing.T) {
+	unit := readFile(t, unitDir+"/muster.service")
+	dir := regexp.MustCompile(`\nEnvironment=MUSTER_DATA_DIR=(.*)`).FindStringSubmatch(unit)[1]
+	wantText(t, unit, "\nRequiresMountsFor="+dir+"\n")
+}
+
 func verifyUnit(t *testing.T, analyze, name, text string) {
 	t.Helper()
 	// systemd-analyze requires the unit's executable to exist.

@@ -146,7 +146,8 @@ func (i *Instance) Validate(n Naming) error {
 	consul := i.Consul != ""
 	p.tags(i.Tags, consul)
 	if len(i.Consul) > maxConsulDetails {
-		p.add("consul", fmt.Sprintf("has %d bytes", len(i.Consul)), fmt.Sprintf("shorten the IDs, names and notes of the checks to %d bytes in total", maxConsulDetails))
+		p.add("consul", fmt.Sprintf("has %d bytes", len(i.Consul)),
+			fmt.Sprintf("shorten the IDs, names, notes and definitions of the checks to %d bytes in total", maxConsulDetails))
 	} else if consul && !isObject(i.Consul) {
 		p.add("consul", "is not a JSON object", "leave it empty")
 	}

@@ -170,9 +170,10 @@ func (n *externalNode) addService(def consuljson.Service, ns string) error {
 // addCheck adds or replaces a check. A check's ID is unique on the node.
 func (n *externalNode) addCheck(given consuljson.CatalogCheck, ns string) error {
 	c := hostrecord.Check{
-		ID: cmp.Or(given.CheckID, given.Name), Name: given.Name, Notes: given.Notes, Type: given.Type,
-		Definition: given.Definition.Stored,
-		Status:     cmp.Or(given.Status, consulview.Critical), Output: probe.Clip(given.Output, maxExternalText),
+		ID: cmp.Or(given.CheckID, given.Name), Name: redact.Note(given.Name), Notes: redact.Note(given.Notes),
+		Type: given.Type, Definition: given.Definition.Stored,
+		Status: cmp.Or(given.Status, consulview.Critical),
+		Output: probe.Clip(redact.Note(given.Output), maxExternalText),
 	}
 	_, known := consulview.ParseStatus(c.Status)
 	switch {

@@ -1,8 +1,12 @@
 package consul
 
 import (
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/sdk"
 )
 
 func TestAnExternalServiceReadsBackAsWritten(t *testing.T) {
@@ -33,5 +37,23 @@ func TestAnExternalServiceReadsBackAsWritten(t *testing.T) {
 		r.pass(time.Second)
 		r.do("GET health/service/db").is(200, `"Port":2`, "!"+ones)
 		r.do("GET catalog/service/db").is(200, ones)
+	})
+}
+
+func TestTheCredentialsOfAnExternalCheckAreNeverStored(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		const check = `"Name":"http://u:hush@a/","Notes":"http://a/?token=hush",` +
+			`"Output":"HTTP GET http://a/?token=hush: 200 OK","Definition":{` +
+			`"HTTP":"http://u:hush@a/?full=1&token=hush","GRPC":"u:hush@a:1","Body":"password=hush",` +
+			`"Header":{"Authorization":["Bearer hush"],"X-Env":["live"]},"ScriptArgs":["mysql","-phush"]}`
+		r.do(`PUT catalog/register {"Node":"ext","Address":"192.0.2.1","Service":{"Service":"db","Port":1},"Checks":[` +
+			`{"CheckID":"own","ServiceID":"db",` + check + `},{"CheckID":"node",` + check + `}]}`).is(200)
+
+		r.do("GET health/service/db").is(200, "!hush", "http://…@a/?full=1", `"Authorization":["…"],"X-Env":["live"]`)
+		for _, kv := range must.Get(r.direct.Get(r.Context(), "/", sdk.WithPrefix())).KVs {
+			if strings.Contains(string(kv.Value), "hush") {
+				r.Errorf("%s holds a credential: %s", kv.Key, kv.Value)
+			}
+		}
 	})
 }

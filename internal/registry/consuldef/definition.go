@@ -3,7 +3,8 @@ package consuldef
 import "time"
 
 // A Definition says how a monitor should run the check of an external service or node. Muster only
-// stores it. It has the JSON form of Consul's API, in which most durations are strings.
+// stores it, without credentials. It has the JSON form of Consul's API, in which most durations
+// are strings.
 type Definition struct {
 	HTTP, Method, Body                    string              `json:",omitempty" yaml:",omitempty"`
 	Header                                map[string][]string `json:",omitempty" yaml:",omitempty"`

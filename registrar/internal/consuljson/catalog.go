@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/registry/consuldef"
 )
 
@@ -88,7 +89,7 @@ func (c *CatalogCheck) UnmarshalJSON(data []byte) error {
 
 // CatalogDefinition is the definition of a CatalogCheck.
 type CatalogDefinition struct {
-	Stored *consuldef.Definition // nil if the definition is empty
+	Stored *consuldef.Definition // without credentials; nil if the definition is empty
 }
 
 // UnmarshalJSON implements json.Unmarshaler. Like Consul, it ignores unknown fields, and normalizes
@@ -109,12 +110,26 @@ func (c *CatalogDefinition) UnmarshalJSON(data []byte) error {
 		return time.Duration(d).String()
 	}
 	d := given.Definition
+	removeCredentials(&d)
 	d.Interval, d.Timeout, d.TTL = text(given.Interval), text(given.Timeout), time.Duration(given.TTL)
 	d.DeregisterCriticalServiceAfter = text(given.DeregisterCriticalServiceAfter)
 	if !reflect.ValueOf(d).IsZero() {
 		c.Stored = &d
 	}
 	return nil
+}
+
+// removeCredentials prepares d for the registry, whose readers may see its keys and their history.
+func removeCredentials(d *consuldef.Definition) {
+	for _, target := range []*string{&d.HTTP, &d.TCP, &d.UDP, &d.GRPC, &d.H2PING} {
+		*target = redact.Target(*target)
+	}
+	for name, values := range d.Header {
+		for i, value := range values {
+			values[i] = redact.Header(name, value)
+		}
+	}
+	d.Body, d.ScriptArgs = redact.Body(d.Body), redact.Arguments(d.ScriptArgs)
 }
 
 // CatalogDeregistration is the body of a request to /v1/catalog/deregister.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/keysync"
 	"github.com/musterhq/muster/internal/client/paging"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
 	"github.com/musterhq/muster/sdk"
 )
@@ -196,25 +198,61 @@ func (m *mirror) copyExisting(ctx context.Context) (from int64, err error) {
 	}
 
 	var rev int64
+	var waiters []sdk.Event
 	timeout := cmp.Or(m.timeout, -1) // a --command-timeout of 0 expires at once
 	keys := paging.Range{Start: m.prefix, End: sdk.PrefixEnd(m.prefix), Limit: mirrorPage, Rev: &rev, Timeout: timeout}
 	err = keys.Pages(ctx, m.source, func(kvs []sdk.KV) error {
 		var events []sdk.Event
 		for _, kv := range kvs {
-			if !resumes || (kv.Lease != 0 && kv.ModRevision < m.rev) {
-				events = append(events, sdk.Event{Type: sdk.Put, KV: kv})
+			switch ev := (sdk.Event{Type: sdk.Put, KV: kv}); {
+			case resumes && (kv.Lease == 0 || kv.ModRevision >= m.rev):
+			case m.leases != nil && kv.Lease != 0 && keyspace.WaiterLease(kv.Key) != 0:
+				waiters = append(waiters, ev)
+			default:
+				events = append(events, ev)
 			}
 		}
-		events, err := m.prepare(ctx, events)
-		if err != nil {
-			return err
-		}
-		return m.write(ctx, events)
+		return m.copyTogether(ctx, events)
 	})
+	if err == nil {
+		err = m.copyWaiters(ctx, waiters)
+	}
 	if resumes {
 		return m.rev, err
 	}
 	return rev + 1, err
+}
+
+// copyWaiters copies the keys of locks and elections, whose create revisions decide who leads. Each
+// round writes the oldest remaining key of every name.
+func (m *mirror) copyWaiters(ctx context.Context, waiters []sdk.Event) error {
+	slices.SortFunc(waiters, func(a, b sdk.Event) int { return cmp.Compare(a.KV.CreateRevision, b.KV.CreateRevision) })
+	var rounds [][]sdk.Event
+	counts := map[string]int{}
+	for _, ev := range waiters {
+		name := path.Dir(ev.KV.Key)
+		if counts[name] == len(rounds) {
+			rounds = append(rounds, nil)
+		}
+		rounds[counts[name]] = append(rounds[counts[name]], ev)
+		counts[name]++
+	}
+
+	for _, round := range rounds {
+		if err := m.copyTogether(ctx, round); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// copyTogether copies events for distinct keys.
+func (m *mirror) copyTogether(ctx context.Context, events []sdk.Event) error {
+	events, err := m.prepare(ctx, events)
+	if err != nil {
+		return err
+	}
+	return m.write(ctx, events)
 }
 
 // copyChanges copies each revision separately, because a transaction cannot write a key twice.

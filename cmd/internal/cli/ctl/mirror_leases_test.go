@@ -164,3 +164,16 @@ func TestMirrorWithinAClusterDoesNotRenewTheOriginal(t *testing.T) {
 	r.await("from/a to/a")
 	r.await("")
 }
+
+func TestMirrorKeepsTheOrderOfAnElection(t *testing.T) {
+	r := newMirrorRig(t)
+	for _, key := range []string{"app/e/c", "app/f/b", "app/e/a", "app/e/b"} {
+		r.hold(time.Hour, key)
+	}
+	r.mirror()
+
+	kvs := r.await("e/a e/b e/c f/b")
+	if a, b, c := kvs[0].CreateRevision, kvs[1].CreateRevision, kvs[2].CreateRevision; c >= a || a >= b {
+		t.Errorf("got the create revisions a=%d b=%d c=%d, want c < a < b", a, b, c)
+	}
+}

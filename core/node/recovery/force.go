@@ -22,9 +22,10 @@ import (
 // Releases up to 0.9.0 leave only datadir.BeforeRecovery. That file therefore shows that the flag has
 // acted, unless datadir.Forced accounts for it.
 const (
-	// markApplied means that the member has started with the flag, and not without it since.
+	// markApplied means that a recovery has finished, or the member has started with the flag, and
+	// that it has not started without the flag since.
 	markApplied = "1 applied"
-	// markSaving means that a recovery has begun, and the member has not started since.
+	// markSaving means that a recovery has begun, and is not known to have finished.
 	markSaving = "1 saving"
 	// markUnset means that the member last started without the flag. It is followed by the digest of
 	// the datadir.BeforeRecovery that it had then.

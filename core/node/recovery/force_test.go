@@ -60,6 +60,8 @@ func TestForceActsOnceUntilAStartWithoutIt(t *testing.T) {
 		"alone flag grow plain":                true,
 		"grow command plain grow":              true,
 		"grow command flag move grow":          false,
+		"grow command grow":                    false, // 0.9.0 ran in between, with the flag
+		"grow command move grow":               false,
 		"grow flag grow command grow":          false,
 		"grow 0.9.0":                           false,
 		"grow 0.9.0 flag move":                 false,

@@ -172,7 +172,10 @@ func (o Mode) Recover(
 	name := cmp.Or(s.Name, "default")
 	cfg := restore.Config{FS: fs, Dir: dir, Name: name, InitialCluster: map[string][]string{name: s.PeerURLs}}
 	revision, err = restore.Replace(ctx, cfg, v, opts, func() error { return save(fs, dir, s, v) })
-	return s, revision, err
+	if err != nil {
+		return s, 0, err
+	}
+	return s, revision, datadir.ReplaceFile(fs, dir, datadir.Forced, []byte(markApplied))
 }
 
 // save writes the member's state as a snapshot, and then its description as the marker file that

@@ -63,8 +63,10 @@ func AcquireLog(fs vfs.FS, dir string) (*LogLock, error) {
 
 	l := &LogLock{self: logOwner{inodeOf(path), path}, log: log}
 	if original := l.findOriginal(); original != "" {
-		return nil, l.refuse("belongs to "+original, fmt.Sprintf("if this directory replaces %s for good, run %s",
-			original, termescape.Command("rm %s", termescape.ShellWord(filepath.Join(original, Log)))))
+		unlink := termescape.Command("rm %s", termescape.ShellWord(filepath.Join(original, Log)))
+		return nil, l.refuse("belongs to "+original,
+			fmt.Sprintf("if the member in %s has stopped, and this directory replaces it for good, run %s",
+				original, unlink))
 	}
 	// The original may be out of sight, as in another container.
 	if l.held, err = lockDir(log); errors.Is(err, vfs.ErrLocked) {

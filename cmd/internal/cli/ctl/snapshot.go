@@ -87,6 +87,9 @@ With -w json, it prints the file's name, the member's endpoint and its version a
 			if errors.Is(err, sdk.ErrPermissionDenied) {
 				return &failure{code: exitInterrupted, cause: err, text: message(err), hint: adviceBackupRole}
 			}
+			if withoutQuorum && v.cfg.Username != "" && v.withoutQuorum(ctx, err) != nil {
+				return &failure{code: exitInterrupted, cause: err, text: message(err), hint: adviceRescueLogin}
+			}
 			if err != nil {
 				return wrapFailure(exitInterrupted, "", err)
 			}
@@ -102,6 +105,9 @@ With -w json, it prints the file's name, the member's endpoint and its version a
 		"save the member's data even if no quorum confirms it, to rescue it; it may lack recent writes")
 	return cmd
 }
+
+const adviceRescueLogin = "a login with a password needs a quorum; use a client certificate instead, " +
+	"or stop the member and copy its data directory and any --wal-dir"
 
 const adviceBackupRole = "a snapshot requires the root role, or the role " + auth.BackupRole + " with permission to read every key; " +
 	"as root, run 'muster backup create-role' and 'muster ctl user grant-role USER " + auth.BackupRole + "', " +

@@ -68,6 +68,22 @@ func TestSnapshotWithoutAQuorumNeedsTheFlagThatTheErrorNames(t *testing.T) {
 	}
 }
 
+func TestSnapshotWithoutAQuorumSaysThatAPasswordCannotRescue(t *testing.T) {
+	cluster := mustertest.Start(t, 2)
+	endpoint := cluster.Endpoints()[0]
+	for _, command := range []string{"user add root:secret", "user grant-role root root", "auth enable"} {
+		if code, _, errOut := runAgainst(t, endpoint, strings.Fields(command)...); code != 0 {
+			t.Fatal(errOut)
+		}
+	}
+	cluster.Kill(1)
+
+	errOut, err := saveAsMuster(t, endpoint, "--user=root:secret", "--without-quorum", olderFile(t))
+	if err == nil || !strings.Contains(errOut, adviceRescueLogin) {
+		t.Errorf("got %v, errors %q", err, errOut)
+	}
+}
+
 // A splitProxy sends reads to one member, and requests for snapshots to another.
 type splitProxy struct {
 	pb.UnimplementedKVServer

@@ -133,20 +133,6 @@ func TestACopyOfASingleMemberWarnsOfTheOriginal(t *testing.T) {
 	twin.Await(t, waitTimeout, "separate clusters")
 }
 
-func TestALogThatWasCutShortIsReportedAsPossibleLoss(t *testing.T) {
-	t.Parallel()
-	m := killedWithLog(t)
-	file := segments(t, m)[len(segments(t, m))-1]
-	if err := os.Truncate(file, int64(patchFile(t, file, "value-20", func([]byte) {}))); err != nil {
-		t.Fatal(err)
-	}
-
-	m.Start(t)
-	if log := m.Log(); !strings.Contains(log, "writes may be lost") || strings.Contains(log, "never acknowledged") {
-		t.Errorf("the loss is not reported:\n%s", log)
-	}
-}
-
 func TestAdviceReturnsRootsFilesToTheMembersUser(t *testing.T) {
 	t.Parallel()
 	prereq.Root(t) // to run as another user

@@ -136,7 +136,15 @@ func checkTyping(f *pflag.Flag, name, value string) error {
 const endsInComment = "ends in a comment, which would be a part of its value"
 
 // locatesData matches the flags for which a mistyped value selects a new directory or identity.
-var locatesData = regexp.MustCompile(`(^|-)(dir|name)$|^to$`)
+var locatesData = regexp.MustCompile(`(^|-)(dir|name)$|^(to|node|admin-profile)$`)
+
+// CheckArguments returns an error for each directory or name on the command line that ends in a
+// comment. [Bind] includes this check.
+func CheckArguments(fs *pflag.FlagSet) error {
+	var errs []error
+	fs.Visit(func(f *pflag.Flag) { errs = append(errs, checkArgument(f)) })
+	return errors.Join(errs...)
+}
 
 // checkArgument returns an error if a directory or name on the command line ends in a comment. A
 // unit with "--data-dir ${DIR}" passes on the comments of its environment file.
@@ -144,6 +152,10 @@ func checkArgument(f *pflag.Flag) error {
 	if !locatesData.MatchString(f.Name) || !typo.HasComment(f.Value.String()) {
 		return nil
 	}
-	return Invalid(fmt.Errorf("--%s %s: remove the comment, or create the directory if it is a part of its name",
-		f.Name, endsInComment))
+
+	remedy := "remove the comment, or create the directory if it is a part of its name"
+	if f.Name == "node" || strings.HasSuffix(f.Name, "name") {
+		remedy = "remove the comment"
+	}
+	return Invalid(fmt.Errorf("--%s %s: %s", f.Name, endsInComment, remedy))
 }

@@ -72,6 +72,12 @@ func TestEveryProgramRefusesMistypedSettings(t *testing.T) {
 		run + "backup run --to 'b # disk' --endpoints " + addr:    "--to ends in a comment",
 		run + "link eu --data-dir 'd # disk' --endpoints " + addr: "--data-dir ends in a comment",
 
+		run + "server validate --init 127.0.0.1 --admin-profile 'p # c'": "--admin-profile ends in a comment",
+
+		run + "registrar run --name w --worker --data-dir 'd # c' --endpoints " + addr: "--data-dir ends in a comment",
+		run + "registrar run --name w --worker --node 'h # c' --endpoints " + addr:     "--node ends in a comment",
+		run + "registrar run --name 'w # c' --worker --endpoints " + addr:              "remove the comment\n",
+
 		"echo 'pin: web，db' >a.yaml;" + run + "agent validate a.yaml":                           "full-width comma",
 		"echo 'services: [{name: “w”}]' >r;" + run + "registrar --config r --endpoints " + addr: "typographic",
 

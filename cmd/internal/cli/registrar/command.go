@@ -81,7 +81,8 @@ func (f *storeFlags) apply(cfg *lib.Config) (err error) {
 		if f.agent.AnyEndpoints = len(c.Endpoints) == 0; !f.agent.AnyEndpoints {
 			f.variables.Settled = []string{"endpoints"}
 		}
-		if err := f.variables.Check(config.ParseEnv(os.Environ())); err != nil {
+		env := config.ParseEnv(os.Environ())
+		if err := cmp.Or(f.variables.Check(env), config.CheckArguments(f.variables.Flags)); err != nil {
 			return systemd.Final(err)
 		}
 		if f.agent.Identity, err = f.loadIdentity(c.User != "" || c.TLS.Cert != ""); err != nil {

@@ -16,13 +16,17 @@ const minPathToken = 12
 
 var (
 	secretWord = regexp.MustCompile(`(?i)pass|pw|secret|token|key|auth|cred|sess|sig|cookie|jwt|bearer|login|access`)
-	// shortName includes all names of one or two letters, which say nothing about their values.
-	shortName   = regexp.MustCompile(`(?i)^(code|pin|sid|otp|..?)$`)
+	// shortName includes all names of one letter, which say nothing about their values.
+	shortName   = regexp.MustCompile(`(?i)^(code|pin|sid|otp|.)$`)
 	plainHeader = regexp.MustCompile(
 		`(?i)^(accept(-\w+)?|content-type|cache-control|host|user-agent|x-forwarded-(for|host|proto))$`)
 	plainValue = regexp.MustCompile(`^(.?|true|false)$`)
 	parameter  = regexp.MustCompile(`[^?#&]+`)
 	word       = regexp.MustCompile(`[^\s"]+`)
+	// tokenShape matches hexadecimal and base64url text. A name of that shape seldom has more than
+	// one irregularity.
+	tokenShape   = regexp.MustCompile(`^[\w-]{10,}$`)
+	irregularity = regexp.MustCompile(`\d[a-zA-Z]|[a-z][A-Z]{2}`)
 )
 
 // Target is like [URL], but keeps harmless parameters, and also removes tokens from the path.
@@ -113,8 +117,11 @@ func namedValue(name, value string) string {
 
 func looksSecret(s string) bool { return len(Parts(s)) > 0 || userInfo.MatchString(s) }
 
-// hasToken reports whether s has a word that is too long for a name.
+// hasToken reports whether s looks random, or has a word that is too long for a name.
 func hasToken(s string) bool {
+	if tokenShape.MatchString(s) && len(irregularity.FindAllString(s, 2)) == 2 {
+		return true
+	}
 	return slices.ContainsFunc(strings.FieldsFunc(s, isNotAlphanumeric), func(w string) bool {
 		return len(w) >= 2*minPathToken || len(w) >= minPathToken && strings.ContainsAny(w, "0123456789")
 	})

@@ -9,8 +9,11 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/core/node"
+	"github.com/musterhq/muster/core/node/datadir"
+	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/profile"
+	"github.com/musterhq/muster/internal/process/config"
 )
 
 // securePage describes how a member that has data but no TLS becomes a secure cluster.
@@ -72,6 +75,8 @@ func (c *Config) withRemedy(err error) error {
 		return fmt.Errorf("%w; if it was copied in order to add a member, %s", err, c.joinSteps())
 	case errors.Is(err, node.ErrDuplicateMember):
 		return fmt.Errorf("%w: to add a member, %s", err, c.joinSteps())
+	case errors.Is(err, wal.ErrCorrupt), errors.Is(err, datadir.ErrSharedLog):
+		return config.Invalid(err) // a restart would find the same
 	}
 	return err
 }

@@ -28,9 +28,7 @@ import (
 	"github.com/musterhq/muster/cmd/internal/demo"
 	"github.com/musterhq/muster/cmd/internal/support/help"
 	"github.com/musterhq/muster/cmd/internal/support/release"
-	"github.com/musterhq/muster/core/node/datadir"
 	core "github.com/musterhq/muster/core/server"
-	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/base/termescape"
@@ -88,9 +86,6 @@ var unitCommands = []string{"muster server", "muster agent", "muster registrar",
 func needsOperator(err error) bool {
 	if e, ok := errors.AsType[*net.OpError](err); ok && e.Op == "listen" {
 		return !errors.Is(e, syscall.EADDRNOTAVAIL)
-	}
-	if errors.Is(err, wal.ErrCorrupt) || errors.Is(err, datadir.ErrSharedLog) {
-		return true
 	}
 	if r, ok := errors.AsType[*enroll.Refusal](err); ok {
 		return r.Final()

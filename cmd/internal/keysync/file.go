@@ -9,6 +9,8 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/musterhq/muster/internal/files/textfile"
 )
@@ -23,6 +25,7 @@ type File struct {
 	entries      []entry // in key order
 	droppedFlags int
 	doubled      Warning // about the slashes that Move doubled
+	lostSlash    bool    // Move replaced a folder with what looks like a folder's name without its slash
 }
 
 // ErrTruncated reports that a file ends early.
@@ -123,6 +126,10 @@ func (f *File) Move(prefix string) error {
 			f.doubled = Warning{Kind: DoubleSlash, Count: f.doubled.Count + 1, Examples: addExample(f.doubled.Examples, e.key)}
 		}
 	}
+
+	// A prefix that ends in another separator, such as "app.", is deliberate.
+	last, _ := utf8.DecodeLastRuneInString(prefix)
+	f.lostSlash = strings.HasSuffix(f.Prefix, "/") && (unicode.IsLetter(last) || unicode.IsDigit(last))
 	f.Prefix = prefix
 	return nil
 }

@@ -11,7 +11,8 @@ var (
 	// ErrPruneEmpty means that the file has no keys, as after an export of a mistyped prefix.
 	ErrPruneEmpty = errors.New("an empty file would prune keys")
 	// ErrPruneSiblings means that the prefix is the name of a folder without its slash, such as
-	// /shop, and that keys beside the folder would be deleted, such as /shopping/cart.
+	// /shop, and that keys beside the folder would be deleted, such as /shopping/cart. If a
+	// folder's keys were moved to such a prefix, any deletion counts.
 	ErrPruneSiblings = errors.New("keys beside the file's folder would be pruned")
 )
 
@@ -37,6 +38,10 @@ func (p *Plan) checkPruning(f *File) error {
 	case siblings.Count > 0 && slices.ContainsFunc(f.entries, inFolder):
 		return refuse(ErrPruneSiblings, "the prefix %s lacks a slash, so pruning would delete %s beside %s (%s)",
 			Display(p.Prefix), Keys(siblings.Count), Display(folder), strings.Join(siblings.Examples, ", "))
+	case deletions > 0 && f.lostSlash:
+		return refuse(ErrPruneSiblings,
+			"the prefix %s lacks a slash, so the file's keys would go beside %s, and pruning would delete %s",
+			Display(p.Prefix), Display(folder), Keys(deletions))
 	}
 	return nil
 }

@@ -35,7 +35,8 @@ Other keys are kept unless --prune is given, and leased keys are never touched. 
 topics and the other records of running programs only get what they lack, even with --prune.
 
 Without --force, --prune is refused if an empty file would delete keys, or if the file has keys under
-PREFIX/ and keys beside that folder would be deleted, as /shop would delete /shopping/.`,
+PREFIX/ and keys beside that folder would be deleted, as /shop would delete /shopping/. It
+is also refused if --prefix turns a folder into a name without a slash, and keys would be deleted.`,
 		Example: `  muster ctl import shop.keys
   muster ctl import shop.keys --prefix /staging/shop/ --prune --yes
   consul kv export | muster ctl import - --yes`,

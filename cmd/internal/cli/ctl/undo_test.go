@@ -243,6 +243,17 @@ func testPruneRefusals(r *syncRig) {
 	r.ok("import - --prune --yes --force")
 	r.expectKeys("/shop", "/shop/1 v")
 
+	r.input = withSlash
+	r.put("v", "/stage/1", "/stage/2", "/flat.2")
+	r.run(r.Context(), "import - --prune --yes --prefix /stage", exitError, "use --prefix /stage/ ", "--force")
+	r.expectKeys("/stage", "/stage/1 v /stage/2 v")
+	r.ok("import - --prune --yes --prefix /stage/")
+	r.expectKeys("/stage", "/stage/1 v")
+	r.ok("import - --prune --yes --prefix /stage --force")
+	r.expectKeys("/stage", "/stage1 v")
+	r.ok("import - --prune --yes --prefix /flat.")
+	r.expectKeys("/flat", "/flat.1 v")
+
 	r.put("v", "app/1", "app/2", "apple/1")
 	r.input = `[{"key": "app/1", "value": "dg=="}]`
 	r.run(r.Context(), "import - --prune --yes --source-prefix app", exitError, "use --source-prefix app/ ", "--force")

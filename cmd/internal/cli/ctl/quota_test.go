@@ -13,7 +13,7 @@ import (
 )
 
 func TestQuotasAreSetEnforcedListedAndRemoved(t *testing.T) {
-	cluster := mustertest.Start(t, 1)
+	cluster := mustertest.Start(t, 1, "--initial-auto-compaction-retention=0")
 	endpoint := cluster.Endpoints()[0]
 	expect := func(args string, wantCode int, want string) string {
 		t.Helper()

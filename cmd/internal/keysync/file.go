@@ -26,6 +26,7 @@ type File struct {
 	droppedFlags int
 	doubled      Warning // about the slashes that Move doubled
 	lostSlash    bool    // Move replaced a folder with what looks like a folder's name without its slash
+	addedSlash   bool    // Move replaced a folder's name without its slash with a folder
 }
 
 // ErrTruncated reports that a file ends early.
@@ -115,6 +116,7 @@ func (f *File) Move(prefix string) error {
 		}
 		f.entries = f.entries[1:]
 	}
+	fromFolder := strings.HasSuffix(f.Prefix, "/") || f.Prefix == "" && !f.hasSlashKeys()
 	for i := range f.entries {
 		e := &f.entries[i]
 		rest := e.key[len(f.Prefix):]
@@ -129,7 +131,8 @@ func (f *File) Move(prefix string) error {
 
 	// A prefix that ends in another separator, such as "app.", is deliberate.
 	last, _ := utf8.DecodeLastRuneInString(prefix)
-	f.lostSlash = strings.HasSuffix(f.Prefix, "/") && (unicode.IsLetter(last) || unicode.IsDigit(last))
+	f.lostSlash = fromFolder && (unicode.IsLetter(last) || unicode.IsDigit(last))
+	f.addedSlash = f.Prefix != "" && f.doubled.Count > 0
 	f.Prefix = prefix
 	return nil
 }

@@ -12,7 +12,7 @@ var (
 	ErrPruneEmpty = errors.New("an empty file would prune keys")
 	// ErrPruneSiblings means that the prefix is the name of a folder without its slash, such as
 	// /shop, and that keys beside the folder would be deleted, such as /shopping/cart. If a
-	// folder's keys were moved to such a prefix, any deletion counts.
+	// folder's keys were moved to or from such a prefix, any deletion counts.
 	ErrPruneSiblings = errors.New("keys beside the file's folder would be pruned")
 )
 
@@ -42,6 +42,10 @@ func (p *Plan) checkPruning(f *File) error {
 		return refuse(ErrPruneSiblings,
 			"the prefix %s lacks a slash, so the file's keys would go beside %s, and pruning would delete %s",
 			Display(p.Prefix), Display(folder), Keys(deletions))
+	case deletions > 0 && f.addedSlash:
+		return refuse(ErrPruneSiblings,
+			"the file's prefix lacks a slash, so its keys would go under %s, and pruning would delete %s",
+			Display(folder), Keys(deletions))
 	}
 	return nil
 }

@@ -36,7 +36,7 @@ topics and the other records of running programs only get what they lack, even w
 
 Without --force, --prune is refused if an empty file would delete keys, or if the file has keys under
 PREFIX/ and keys beside that folder would be deleted, as /shop would delete /shopping/. It
-is also refused if --prefix turns a folder into a name without a slash, and keys would be deleted.`,
+is also refused if --prefix drops or doubles the slash after a folder's name, and keys would be deleted.`,
 		Example: `  muster ctl import shop.keys
   muster ctl import shop.keys --prefix /staging/shop/ --prune --yes
   consul kv export | muster ctl import - --yes`,

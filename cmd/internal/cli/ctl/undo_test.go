@@ -254,8 +254,17 @@ func testPruneRefusals(r *syncRig) {
 	r.ok("import - --prune --yes --prefix /flat.")
 	r.expectKeys("/flat", "/flat.1 v")
 
+	r.input = withoutSlash
+	r.put("v", "/qa/1", "/qa/2")
+	r.run(r.Context(), "import - --prune --yes --prefix /qa/", exitError, "use --source-prefix /shop/ ", "--force")
+	r.expectKeys("/qa", "/qa/1 v /qa/2 v")
+	r.ok("import - --prune --yes --prefix /qa/ --source-prefix /shop/")
+	r.expectKeys("/qa", "/qa/1 v")
+
 	r.put("v", "app/1", "app/2", "apple/1")
 	r.input = `[{"key": "app/1", "value": "dg=="}]`
+	r.run(r.Context(), "import - --prune --yes --prefix /qa", exitError, "use --prefix /qa/ ", "--force")
+	r.expectKeys("/qa", "/qa/1 v")
 	r.run(r.Context(), "import - --prune --yes --source-prefix app", exitError, "use --source-prefix app/ ", "--force")
 	r.ok("import - --prune --yes --source-prefix app/")
 	r.expectKeys("app", "app/1 v apple/1 v")

@@ -8,7 +8,7 @@ import (
 
 func TestTheDoctorNamesAFollowerThatNearsItsMemory(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3, "--quota-backend-bytes=1000000000000000")
+	c := startCluster(t, 3, "--quota-backend-bytes=1000000000000000", "--initial-auto-compaction-retention=0")
 	leader := c.Leader(t, connect(t, c.Endpoints()...))
 	args := []string{"--endpoints=" + leader.Client}
 	awaitDoctorOutput(t, args, "All is well", "is too large for the memory", "set --quota-backend-bytes ")

@@ -158,3 +158,20 @@ func TestASegmentWithoutASizeThatEndsWithAPageWasCutShort(t *testing.T) {
 		t.Errorf("got %v, want ErrCorrupt at offset 4096", err)
 	}
 }
+
+func TestALogWithoutItsNewestSegmentIsRefused(t *testing.T) {
+	cfg := config(vfs.NewMem(), 4096)
+	l, err := wal.Create(cfg, md, wal.Position{})
+	must.Do(t, err)
+	for i := range uint64(3) { // the third starts a segment
+		must.Do(t, l.Append(nil, []*raftpb.Entry{entry(i+1, 1, strings.Repeat("x", 1500))}), l.Sync())
+	}
+	must.Do(t, cfg.FS.Remove(lastSegment(t, cfg)))
+
+	if _, _, err := wal.Open(cfg); !errors.Is(err, wal.ErrCorrupt) {
+		t.Errorf("got %v, want ErrCorrupt", err)
+	}
+	if r, err := wal.ReadIntact(cfg, 0); err != nil || len(r.Entries) != 2 {
+		t.Errorf("rescued %v, %v; want 2 entries", r, err)
+	}
+}

@@ -40,6 +40,7 @@
 //
 // A batch of records never extends its file, so no crash leaves a file that is smaller than its
 // header says and ends at X or within that batch. Such a file was cut short, and yields ErrCorrupt.
+// A segment is trimmed once its successor is durable, so the loss of the newest file looks the same.
 // For a header without a size, see wasCut in open.go.
 //
 // Data above the newest watermark may exist only in the page cache, because a failed fdatasync

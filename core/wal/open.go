@@ -324,8 +324,8 @@ func (r *recovery) checkTail(seg *segment, end, watermark int64, seed uint32) er
 	endsEarly := !r.closed && size < r.needed
 	switch {
 	case endsEarly && seg.wasCut(size, end, r.needed):
-		return r.corrupt(seg.name, end, "the file was cut short to %d bytes, so acknowledged writes may be missing; "+
-			"if it is a copy, copy it again", size)
+		return r.corrupt(seg.name, end, "the file was cut short to %d bytes, or the next file is missing, "+
+			"so acknowledged writes may be missing; if it is a copy, copy it again", size)
 	case endsEarly && seg.allocated == 0 && size < r.cfg.SegmentSize:
 		r.repaired = fmt.Sprintf("%s, from an earlier release, has only %d bytes; "+
 			"unless the disk was full, it was cut short and acknowledged writes may be lost", seg.name, size)
@@ -444,7 +444,7 @@ func (r *recovery) resume() (*Log, error) {
 	}
 	// If the disk is full, release the unused preallocated space of the old segment. The rest must
 	// not look cut short if this start fails.
-	l.makeRoom = func() { r.trim(&old, min(old.size, r.needed)) }
+	l.makeRoom = func() { r.cfg.trim(&old, min(old.size, r.needed)) }
 	if err := l.beginSegment(h, payloads, 0); err != nil {
 		return nil, err
 	}
@@ -452,7 +452,7 @@ func (r *recovery) resume() (*Log, error) {
 	r.completeIndex(l, carried)
 	l.segs[len(l.segs)-1].max = top
 	if !replace {
-		r.trim(&l.segs[len(l.segs)-2], h.prevEnd)
+		r.cfg.trim(&l.segs[len(l.segs)-2], h.prevEnd)
 	}
 	for _, name := range r.obsolete {
 		if err := l.remove(name); err != nil {
@@ -473,17 +473,4 @@ func (r *recovery) completeIndex(l *Log, carried []batch) {
 			off += padded(batchHeaderSize + len(b.payload))
 		}
 	}
-}
-
-// trim truncates a finished segment to its valid part. A failure only wastes space.
-func (r *recovery) trim(seg *segment, end int64) {
-	f, err := r.cfg.FS.OpenFile(filepath.Join(r.cfg.Dir, seg.name), os.O_RDWR, 0)
-	if err == nil {
-		err = errors.Join(f.Truncate(end), f.Close())
-	}
-	if err != nil {
-		r.cfg.Logger.Warn("could not trim a log segment", "file", seg.name, "err", err)
-		return
-	}
-	seg.size = end
 }

@@ -1,7 +1,9 @@
 package wal
 
 import (
+	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 
@@ -27,6 +29,7 @@ func (l *Log) rotate(room int64) error {
 	if err := l.beginSegment(h, nil, room); err != nil {
 		return err
 	}
+	l.cfg.trim(&l.segs[len(l.segs)-2], h.prevEnd)
 	return old.Close()
 }
 
@@ -100,4 +103,18 @@ func (l *Log) Reset(p Position, hs *raftpb.HardState) error {
 		}
 	}
 	return nil
+}
+
+// trim truncates a finished segment to its valid part. That frees space, and makes the segment look
+// cut short if its successor is lost. The log works without it, so a failure is only logged.
+func (c Config) trim(seg *segment, end int64) {
+	f, err := c.FS.OpenFile(filepath.Join(c.Dir, seg.name), os.O_RDWR, 0)
+	if err == nil {
+		err = errors.Join(f.Truncate(end), f.Close())
+	}
+	if err != nil {
+		c.Logger.Warn("could not trim a log segment", "file", seg.name, "err", err)
+		return
+	}
+	seg.size = end
 }

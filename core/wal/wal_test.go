@@ -154,12 +154,16 @@ func TestSegmentsRotateAndAreReleased(t *testing.T) {
 	if len(names) != 5 || names[0] != "0000000000000001-000000000000000a.wal" {
 		t.Fatalf("segments: got %q", names)
 	}
-	if got := l.Size(); got != 5*4096 {
-		t.Errorf("Size: got %d, want %d", got, 5*4096)
+	var size int64
+	for _, name := range names {
+		size += int64(len(readFile(t, mem, filepath.Join(cfg.Dir, name))))
+	}
+	if got := l.Size(); got != size {
+		t.Errorf("Size: got %d, want %d", got, size)
 	}
 	must.Do(t, l.ReleaseBefore(25))
 	released := l.Size()
-	if released >= 5*4096 {
+	if released >= size {
 		t.Error("ReleaseBefore released nothing")
 	}
 	l, r := reopen(t, wal.Config{FS: mem.Crash(nil, vfs.CrashDrop), Dir: cfg.Dir, SegmentSize: 4096})

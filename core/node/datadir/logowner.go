@@ -63,6 +63,11 @@ func AcquireLog(fs vfs.FS, dir string) (*LogLock, error) {
 
 	l := &LogLock{self: logOwner{inodeOf(path), path}, log: log}
 	if original := l.findOriginal(); original != "" {
+		if l.wasReplacedBy(original) {
+			return nil, fmt.Errorf("%w: %s links to the log in %s, which %s has taken over; "+
+				"find the log that this directory last used, and run %s", ErrSharedLog, path, log, original,
+				termescape.Command("ln -sfn /PATH/TO/THAT/LOG %s", termescape.ShellWord(filepath.Join(path, Log))))
+		}
 		unlink := termescape.Command("rm %s", termescape.ShellWord(filepath.Join(original, Log)))
 		return nil, l.refuse("belongs to "+original,
 			fmt.Sprintf("if the member in %s has stopped, and this directory replaces it for good, run %s",
@@ -143,6 +148,15 @@ func (l *LogLock) findOriginal() string {
 	}
 	// The original may have been renamed since it last ran.
 	return cmp.Or(l.findSharer(owner.path, isOwner), l.findSharer(l.self.path, isOwner))
+}
+
+// wasReplacedBy reports whether dir was linked to the log, and started, after this directory last
+// ran. The log is then another member's, as when a replacement reuses the path of --wal-dir.
+func (l *LogLock) wasReplacedBy(dir string) bool {
+	own, errOwn := os.Stat(filepath.Join(l.self.path, Starts))
+	other, errOther := os.Stat(filepath.Join(dir, Starts))
+	linked := changeTime(filepath.Join(dir, Log))
+	return errOwn == nil && errOther == nil && linked.After(own.ModTime()) && !linked.After(other.ModTime())
 }
 
 // isSharer reports whether dir is another data directory with the same log.

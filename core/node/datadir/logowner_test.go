@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -97,4 +98,26 @@ func TestALogInUseIsRefusedAlthoughItsOwnerIsOutOfSight(t *testing.T) {
 	if _, err := datadir.AcquireLog(vfs.OS(), filepath.Join(home, "copy")); !errors.Is(err, datadir.ErrSharedLog) {
 		t.Errorf("got %v, want ErrSharedLog", err)
 	}
+}
+
+func TestADirectoryIsNotAdvisedToTakeTheLogOfItsReplacement(t *testing.T) {
+	home := withSeparateLog(t)
+	shell(t, home, `mv data data.old; mv wal wal.old; mkdir data wal; ln -s "$PWD/wal" data/log
+		touch data/starts wal/1.wal`)
+	l, err := datadir.AcquireLog(vfs.OS(), filepath.Join(home, "data"))
+	must.Do(t, err)
+	l.Claim(nil)
+	must.Do(t, l.Close())
+	shell(t, home, "cp -a data copy")
+
+	for dir, wantCopy := range map[string]bool{"data.old": false, "copy": true} {
+		_, err := datadir.AcquireLog(vfs.OS(), filepath.Join(home, dir))
+		if !errors.Is(err, datadir.ErrSharedLog) || strings.Contains(err.Error(), "cp -a") != wantCopy {
+			t.Errorf("%s: got %v, want ErrSharedLog, and advice to copy the log: %v", dir, err, wantCopy)
+		}
+	}
+
+	shell(t, home, `ln -sfn "$PWD/wal.old" data.old/log`)
+	l, err = datadir.AcquireLog(vfs.OS(), filepath.Join(home, "data.old"))
+	must.Do(t, err, l.Close())
 }

@@ -3,11 +3,15 @@ package node
 import (
 	"errors"
 	"net"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
 
+	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/node/join"
+	"github.com/musterhq/muster/internal/testutil/must"
 )
 
 // withEmptyDisk returns a member with m's original flags and an empty disk.
@@ -54,6 +58,30 @@ func TestBootstrapAfterDiskLossIsStoppedByPeers(t *testing.T) {
 		next.cfg.Dir = dir
 		if _, err := Open(t.Context(), next.cfg); !errors.Is(err, join.ErrLostData) || !strings.Contains(err.Error(), "member remove") {
 			t.Fatalf("the next start, with no peer running: %v, want ErrLostData and the remedy", err)
+		}
+	})
+}
+
+// The first checkpoint alone is also what a crash during the first start leaves.
+func TestALostLogIsRefusedAlthoughOnlyTheFirstCheckpointExists(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newCluster(t, 1)[0]
+		must.Do(t, m.put(t, "k", "v"))
+		killed := t.TempDir()
+		must.Do(t, os.CopyFS(filepath.Join(killed, datadir.Checkpoints),
+			os.DirFS(filepath.Join(m.cfg.Dir, datadir.Checkpoints))))
+		if _, err := os.Stat(filepath.Join(m.cfg.Dir, datadir.Bootstrapping)); err == nil {
+			t.Error("the member has acknowledged a write, but its bootstrap is marked as unfinished")
+		}
+		m.stop(t)
+
+		next := withEmptyDisk(t, m)
+		next.cfg.Dir = killed
+		for range 2 {
+			if _, err := Open(t.Context(), next.cfg); !errors.Is(err, ErrNoLog) {
+				t.Fatalf("got %v, want ErrNoLog", err)
+			}
 		}
 	})
 }

@@ -129,10 +129,30 @@ func Begin(ctx context.Context, cfg *join.Config, token string, state machine.Co
 		return nil, err
 	}
 	m.EndEntry(datadir.FirstPosition.Index, datadir.FirstPosition.Term)
+	if err := datadir.ReplaceFile(cfg.FS, cfg.Dir, datadir.Bootstrapping, nil); err != nil {
+		return nil, fmt.Errorf("data directory: %w", err)
+	}
 	if err := snapshot.Save(ctx, ckpts, m.Publish(), nil); err != nil {
 		return nil, fmt.Errorf("cannot write the first checkpoint: %w", err)
 	}
 	return m, nil
+}
+
+// Unfinished reports whether Begin has run without Finish, so that the member has acknowledged nothing.
+func Unfinished(cfg *join.Config) bool {
+	_, err := cfg.FS.Stat(filepath.Join(cfg.Dir, datadir.Bootstrapping))
+	return err == nil
+}
+
+// Finish records that the member has a log. It must be called before the member writes to that log.
+func Finish(cfg *join.Config) error {
+	if !Unfinished(cfg) {
+		return nil
+	}
+	if err := cfg.FS.Remove(filepath.Join(cfg.Dir, datadir.Bootstrapping)); err != nil {
+		return fmt.Errorf("data directory: %w", err)
+	}
+	return cfg.FS.SyncDir(cfg.Dir)
 }
 
 // checkNeverRan returns an error if another initial member reports that this member has run before.

@@ -48,6 +48,7 @@ func TestInitialMemberThatLostItsDataIsRejected(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			cfg := &join.Config{
+				FS: vfs.NewMem(), Dir: ".",
 				Name: "a", InitialCluster: maps.Clone(cluster), Logger: slog.New(slog.DiscardHandler),
 				Ask: func(_ context.Context, url string) ([]byte, error) {
 					info := tc.info

@@ -27,6 +27,9 @@ const (
 	// OldCluster records that a restored member has seen its old cluster with a quorum, or replaces it.
 	OldCluster = "old-cluster"
 
+	// Bootstrapping is a marker file that exists from before an initial member's first checkpoint until
+	// it has a log. Without it, a checkpoint without a log means that the log was lost.
+	Bootstrapping = "bootstrapping"
 	// Bootstrap is a marker file that exists if the member bootstrapped a single-member cluster. If
 	// the file is not empty, the bootstrap was a mistake, and the text says which other cluster the
 	// member belongs to.
@@ -73,6 +76,7 @@ var rules = map[string]Rule{
 	Log:            {Empty, Empty},
 	Checkpoints:    {Empty, Empty},
 	Bootstrap:      {Remove, Remove}, // the member would stop when an old member connected
+	Bootstrapping:  {Remove, Remove},
 	Claims:         {Remove, Remove},
 	Joiner:         {Remove, Remove},
 	Namesake:       {Remove, Remove},

@@ -84,7 +84,7 @@ func (s *Server) checkNoSurvivors(ctx context.Context) error {
 		evidence = s.awaitPeer(ctx)
 	}
 	if evidence == "" {
-		return cmp.Or(ctx.Err(), s.cfg.checkNoAdminProfile())
+		return cmp.Or(ctx.Err(), s.cfg.checkNoAdminProfile()) //nolint:contextcheck // opening a profile never waits
 	}
 	return config.Invalid(fmt.Errorf("--init: this address belongs or belonged to a member of a running cluster (%s), "+
 		"but %s holds no data: if that is the wrong directory, set --data-dir; "+

@@ -16,7 +16,8 @@ import (
 // Runbook is the page for all damage to a member's data.
 const Runbook = "docs/operate/damage.md"
 
-func isDamage(err error) bool {
+// IsDamage reports whether err says that a member's data is damaged, incomplete or outdated.
+func IsDamage(err error) bool {
 	return slices.ContainsFunc([]error{
 		ErrLogGap, ErrNoCheckpoint, ErrNoLog, ErrOldData,
 		wal.ErrCorrupt, checkpoint.ErrCorrupt, machine.ErrBadCheckpoint, datadir.ErrBadCounter,
@@ -28,7 +29,7 @@ func (c *Config) withRunbook(err error) error {
 	if errors.Is(err, join.ErrLostData) {
 		return fmt.Errorf("%w; see %s", err, Runbook)
 	}
-	if !isDamage(err) {
+	if !IsDamage(err) {
 		return err
 	}
 	return fmt.Errorf("%w; if the other members have a quorum, replace this one: %s; "+

@@ -55,7 +55,7 @@ func LockStopped(fs vfs.FS, dir string) (io.Closer, error) {
 // must hold the lock from LockStopped.
 func Salvage(fs vfs.FS, dir string) (Stopped, error) {
 	s, err := readStopped(fs, dir, true)
-	if isDamage(err) {
+	if IsDamage(err) {
 		err = fmt.Errorf("%w; without a quorum, keep this directory, and recover another member or restore a backup, "+
 			"unless --rescue finds newer data here; see %s", err, Runbook)
 	}
@@ -65,10 +65,10 @@ func Salvage(fs vfs.FS, dir string) (Stopped, error) {
 // Rescue is like Salvage, but returns what precedes any damage to the log. The ID is 0 if the whole log is lost.
 func Rescue(fs vfs.FS, dir string) (s Stopped, err error) {
 	m, rec, err := loadStopped(fs, dir)
-	if m != nil && isDamage(err) {
+	if m != nil && IsDamage(err) {
 		s.Damage = err
 		rec, err = wal.ReadIntact(wal.Config{FS: fs, Dir: filepath.Join(dir, datadir.Log)}, m.Publish().Index)
-		if isDamage(err) || errors.Is(err, wal.ErrNotExist) {
+		if IsDamage(err) || errors.Is(err, wal.ErrNotExist) {
 			rec, err = new(wal.Recovered), nil
 		}
 	}
@@ -83,7 +83,7 @@ func Rescue(fs vfs.FS, dir string) (s Stopped, err error) {
 	if s.Damage != nil && s.View != nil && s.View.Index <= datadir.FirstPosition.Index && s.View.KV.Rev() <= 1 {
 		err = s.Damage
 	}
-	if isDamage(err) {
+	if IsDamage(err) {
 		err = fmt.Errorf("%w; no data can be rescued here: use another member or a backup; see %s", err, Runbook)
 	}
 	return s, err

@@ -31,7 +31,7 @@ func (s *Server) failUnlessClosing(what string, err error) {
 
 func (s *Server) fail(err error) {
 	s.failOnce.Do(func() {
-		s.err = err
+		s.err = markPermanent(err)
 		close(s.failed)
 	})
 }

@@ -7,10 +7,11 @@ import (
 	"io/fs"
 	"path/filepath"
 	"strings"
+	"syscall"
 
+	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/node/datadir"
-	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/internal/process/config"
@@ -75,8 +76,17 @@ func (c *Config) withRemedy(err error) error {
 		return fmt.Errorf("%w; if it was copied in order to add a member, %s", err, c.joinSteps())
 	case errors.Is(err, node.ErrDuplicateMember):
 		return fmt.Errorf("%w: to add a member, %s", err, c.joinSteps())
-	case errors.Is(err, wal.ErrCorrupt), errors.Is(err, datadir.ErrSharedLog):
-		return config.Invalid(err) // a restart would find the same
+	}
+	return markPermanent(err)
+}
+
+// markPermanent marks a refusal of the member's data that a restart would repeat, so that systemd
+// does not restart the member. A file also counts as damaged if a system call failed to read it, but
+// that call may succeed the next time.
+func markPermanent(err error) error {
+	refused := node.IsDamage(err) || errors.Is(err, keyring.ErrDamaged) || errors.Is(err, datadir.ErrSharedLog)
+	if _, failedCall := errors.AsType[syscall.Errno](err); refused && !failedCall {
+		return config.Invalid(err)
 	}
 	return err
 }

@@ -20,6 +20,9 @@ const (
 	version     = 1
 )
 
+// ErrDamaged means that a file of the keyring has invalid contents.
+var ErrDamaged = errors.New("is damaged")
+
 // Errors of Install.
 var (
 	ErrMissingKey = errors.New("the private key of a trusted CA is missing")
@@ -79,14 +82,14 @@ func (d disk) open() (*Keyring, error) {
 	var doc document
 	// The decoder's error is omitted because it may quote a key.
 	if json.Unmarshal(b, &doc) != nil && doc.Version <= version || doc.Version < 1 {
-		return nil, fmt.Errorf("%s is damaged: %s", d.path(keyringFile), remedy)
+		return nil, fmt.Errorf("%s %w: %s", d.path(keyringFile), ErrDamaged, remedy)
 	}
 	if doc.Version > version {
 		return nil, fmt.Errorf("%s has format version %d, from a newer release: upgrade Muster", d.path(keyringFile), doc.Version)
 	}
 	k, err := d.assemble(doc.Keyring)
 	if err != nil {
-		return nil, fmt.Errorf("%s is damaged: %w: %s", d.path(keyringFile), err, remedy)
+		return nil, fmt.Errorf("%s %w: %w: %s", d.path(keyringFile), ErrDamaged, err, remedy)
 	}
 	return k, nil
 }

@@ -54,7 +54,7 @@ func (d disk) memberKey() (crypto.Signer, error) {
 			return key, nil
 		}
 	}
-	return nil, fmt.Errorf("%s is damaged: delete it, and the member creates a new key", d.path(keyFile))
+	return nil, fmt.Errorf("%s %w: delete it, and the member creates a new key", d.path(keyFile), ErrDamaged)
 }
 
 // ReplaceMemberKey gives the member a new key. Its certificates do not match the key until the

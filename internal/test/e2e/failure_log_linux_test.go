@@ -72,6 +72,25 @@ func TestALogThatWasCutShortStopsEveryStartUntilItIsRescued(t *testing.T) {
 	}
 }
 
+func TestTheUnitFailsOnEveryKindOfDamage(t *testing.T) {
+	t.Parallel()
+	for want, damage := range map[string]string{
+		"the log is missing":     "rm -r log",
+		"no readable checkpoint": "rm checkpoints/*",
+		"start counter":          "truncate -s 3 starts",
+	} {
+		t.Run(want, func(t *testing.T) {
+			t.Parallel()
+			m := killedWithLog(t)
+			if r := runProgram(t, []string{"DIR=" + m.Dir}, "", "/bin/sh", "-c", `cd "$DIR" && `+damage); r.code != 0 {
+				t.Fatal(r.stderr)
+			}
+			env := []string{"NOTIFY_SOCKET=" + filepath.Join(t.TempDir(), "notify"), systemIs(t, "running")}
+			requireRefusal(t, runProgram(t, env, "", muster, m.CommandArgs()...), systemd.ExitConfig, want, "damage.md")
+		})
+	}
+}
+
 func TestACopyOfADataDirectoryCannotWriteToTheOriginalsLog(t *testing.T) {
 	t.Parallel()
 	home := t.TempDir()

@@ -297,8 +297,8 @@ func (t *target) next(ctx context.Context, usable func(*endpoint) bool) (*endpoi
 }
 
 // Lookup returns the addresses, as host:port, of the healthy instances of a service, such as "web"
-// or "web.shop?port=http&tag=v2". Like DNS, it follows the service's failover policy; "web?dc=eu"
-// selects one data centre.
+// or "web.shop?port=http&tag=v2". Like DNS, it omits standbys and follows the service's failover
+// policy; "web?dc=eu" selects one data centre.
 func Lookup(ctx context.Context, c *sdk.Client, of string) ([]string, error) {
 	t, err := ParseTarget(of)
 	if err != nil {
@@ -329,12 +329,7 @@ func Lookup(ctx context.Context, c *sdk.Client, of string) ([]string, error) {
 		}
 	}
 	route, err := t.route(snap)
-	var addrs []string
-	for i, at := range t.listeners(route.Whole.Service) {
-		if i.Serving {
-			addrs = append(addrs, address(at))
-		}
-	}
+	addrs := t.bestAddresses(route.Whole.Service)
 	if len(addrs) == 0 {
 		return nil, t.noInstanceError(cmp.Or(denied, t.explainEmpty(route.Whole.Service, err)))
 	}

@@ -90,6 +90,22 @@ func (t Target) widen(s *catalog.Snapshot) Target {
 	return t
 }
 
+// bestAddresses returns the addresses of the serving instances that have the best priority. A list of
+// addresses cannot mark the standbys.
+func (t Target) bestAddresses(v *catalog.ServiceView) (addrs []string) {
+	var best uint32
+	for i, at := range t.listeners(v) {
+		switch priority := i.Instance.PriorityOrDefault(); {
+		case !i.Serving:
+		case addrs == nil || priority < best:
+			addrs, best = []string{address(at)}, priority
+		case priority == best:
+			addrs = append(addrs, address(at))
+		}
+	}
+	return addrs
+}
+
 // explainEmpty returns the reason why t has no endpoint in the service v, which may be nil.
 // routeErr is the error from t.route. The result is nil if simply no instance is serving.
 func (t Target) explainEmpty(v *catalog.ServiceView, routeErr error) error {

@@ -31,18 +31,19 @@ type site struct {
 	avoidUntil *atomic.Int64
 }
 
-// route returns the data centres to which the target's traffic goes.
+// route returns the data centres to which the target's traffic goes. Its sites include standbys.
 func (t Target) route(s *catalog.Snapshot) (catalog.Route, error) {
 	matches := func(i *catalog.InstanceView) bool { return t.listener(i) != nil }
 	if t.DC == "" && dnsname.Parse(t.host).ID == "" { // an instance's name never fails over
-		route := s.Route(t.NS, t.Service, matches)
+		route := s.RouteWithStandbys(t.NS, t.Service, matches)
 		return route, route.Err
 	}
 	remote, err := dnsname.SnapshotIn(s, cmp.Or(t.DC, s.DC(), dnsname.ConsulDC))
 	if err != nil {
 		return catalog.Route{}, err
 	}
-	route := catalog.Route{Whole: catalog.Site{Service: remote.Lookup(t.NS, t.Service).Select(matches)}}
+	service := remote.Lookup(t.NS, t.Service).WithStandbys().Select(matches)
+	route := catalog.Route{Whole: catalog.Site{Service: service}}
 	if link, _ := s.Link(t.DC); link.Stale {
 		route.StaleSince = link.Heard
 	} else if route.Whole.Service != nil {

@@ -30,8 +30,8 @@
 // connections, though, silent suspects that fail their probes stay out.
 //
 // Critical instances get traffic while the service is protected, and while their failure is
-// provisional and would move the traffic to a standby. The policy BestPriorityOnly then limits the
-// traffic to one priority.
+// provisional and would move the traffic to a standby. Of the priorities that then have instances,
+// only the best gets traffic. The balancer also sees the others: see [ServiceView.WithStandbys].
 //
 // # Probes
 //

@@ -271,7 +271,7 @@ func (in *incident) relay(s *Snapshot) {
 
 func (in *incident) play() {
 	in.open(in.isSmall)
-	policy := registry.Service{NS: simWeb.NS, Name: simWeb.Name, BestPriorityOnly: in.shape == "standby"}
+	policy := registry.Service{NS: simWeb.NS, Name: simWeb.Name}
 	if in.shape == "failover" {
 		policy.Failover = []string{"eu"}
 	}

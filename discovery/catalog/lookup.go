@@ -117,7 +117,8 @@ func (s *Snapshot) Suspects(services ...ServiceName) (suspects []Suspect) {
 			v = (&probedService{name: n, stored: s.Service(n.NS, n.Name), kept: s.Kept(n)}).build(nil)
 		}
 		if v != nil {
-			suspects = v.appendSuspects(suspects, unprobed.chooseSites(n.NS, n.Name, everyInstance).Whole.DC != "")
+			route := unprobed.chooseSites(n.NS, n.Name, everyInstance, false)
+			suspects = v.appendSuspects(suspects, route.Whole.DC != "")
 		}
 	}
 	slices.SortFunc(suspects, func(a, b Suspect) int { return compareViews(a.Instance, b.Instance) })

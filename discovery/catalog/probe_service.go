@@ -142,6 +142,7 @@ func (p *probedService) presume(before *ServiceView) {
 	}
 	mostAccept := results[unreachable]*sampleSize <= results[accepted]+results[unreachable]
 
+	before = before.includingStandbys() // a filter may give them traffic
 	for id, t := range p.targets {
 		if !t.due.IsZero() {
 			continue

@@ -124,7 +124,7 @@ func (g gracePeriod) spare(before, now *ServiceView, records []*kept.Record) *Se
 	stranded := v.Serving == 0 && len(v.Policy.Failover) == 0
 	v.Instances, v.Workers, v.RetainedSince = slices.Clone(v.Instances), slices.Clone(v.Workers), g.since
 	var ids []string
-	for _, old := range before.Instances {
+	for _, old := range before.includingStandbys().Instances {
 		k, listed := findID(v.Instances, old.Instance.ID)
 		if !old.Serving || old.Lease == 0 || old.overdue() || (listed && !v.Instances[k].overdue()) {
 			continue
@@ -142,7 +142,8 @@ func (g gracePeriod) spare(before, now *ServiceView, records []*kept.Record) *Se
 		v.Instances[k], ids = &i, append(ids, i.Instance.ID)
 	}
 	v.selectAll(func(*InstanceView) {})
-	if !slices.ContainsFunc(ids, func(id string) bool { return v.Instance(id).Serving }) {
+	usable := v.includingStandbys()
+	if !slices.ContainsFunc(ids, func(id string) bool { return usable.Instance(id).Serving }) {
 		return nil
 	}
 	return &v

@@ -22,7 +22,7 @@ func TestReconnectedCatalogGivesOtherHostsTimeToReturn(t *testing.T) {
 		late                               bool // the change follows the outage
 	}{
 		{name: "all have expired", before: "p p", after: "", want: "++", finally: ""},
-		{name: "the standby waits", before: "p pb", after: "po pb", want: "++", finally: "-+"},
+		{name: "the standby waits", before: "p pb", after: "po pb", want: "+-", finally: "-+"},
 		{name: "a primary that is gone may have been retired", before: "pb p", after: "pb", want: "+", finally: "+"},
 		{name: "an instance without traffic does not return", before: "c", after: "", want: "", finally: ""},
 		{name: "a failure counts at once", before: "p p", after: "c c", want: "--", finally: "--"},
@@ -59,7 +59,7 @@ func TestReconnectedCatalogWaitsForAKeptPrimary(t *testing.T) {
 	records[1].Lease = 1
 	before, after := FromRecords(5, records).Service("", "web"), FromRecords(6, records[:1]).Service("", "web")
 	v := gracePeriod{since: time.Now()}.spare(before, after, []*kept.Record{{Instance: records[1].Instance}})
-	if v == nil || traffic(v, everyInstance) != "++" {
-		t.Errorf("got %+v, want traffic for both instances", v)
+	if v == nil || traffic(v, everyInstance) != "-+" {
+		t.Errorf("got %+v, want traffic for the primary only", v)
 	}
 }

@@ -59,7 +59,11 @@ type Route struct {
 // applies only if no data centre in the list can take traffic. A suspect instance counts as healthy
 // until its lease has expired.
 func (s *Snapshot) Route(ns, name string, match func(*InstanceView) bool) Route {
-	r := s.chooseSites(ns, name, match)
+	return s.route(ns, name, match, false)
+}
+
+func (s *Snapshot) route(ns, name string, match func(*InstanceView) bool, withStandbys bool) Route {
+	r := s.chooseSites(ns, name, match, withStandbys)
 	v := r.Whole.Service
 	if v == nil {
 		return r
@@ -96,8 +100,15 @@ func (s *Snapshot) WithLinksOf(dc string, other *Snapshot) *Snapshot {
 }
 
 // chooseSites returns a Route with only the fields Whole and Split set.
-func (s *Snapshot) chooseSites(ns, name string, match func(*InstanceView) bool) Route {
-	local := Site{Service: s.Lookup(ns, name).Select(match), Share: 1}
+func (s *Snapshot) chooseSites(ns, name string, match func(*InstanceView) bool, withStandbys bool) Route {
+	selectIn := func(dc *Snapshot) *ServiceView {
+		if withStandbys {
+			return dc.Lookup(ns, name).WithStandbys().Select(match)
+		}
+		return dc.Lookup(ns, name).Select(match)
+	}
+
+	local := Site{Service: selectIn(s), Share: 1}
 	if local.Service == nil || len(local.Service.Policy.Failover) == 0 {
 		return Route{Whole: local}
 	}
@@ -112,12 +123,7 @@ func (s *Snapshot) chooseSites(ns, name string, match func(*InstanceView) bool) 
 		if err != nil || remote == s || remote.Service(ns, name) == nil {
 			continue
 		}
-		there := remote.Lookup(ns, name)
-		if policy.BestPriorityOnly {
-			there = new(*there)
-			there.Policy.BestPriorityOnly = true
-		}
-		site := Site{DC: dc, Service: there.Select(match)}
+		site := Site{DC: dc, Service: selectIn(remote)}
 		site.capacity = capacity(site.Service, policy.FailoverBelow, match)
 		switch link, _ := s.Link(dc); {
 		case site.capacity > 0 && link.Stale:
@@ -131,13 +137,13 @@ func (s *Snapshot) chooseSites(ns, name string, match func(*InstanceView) bool) 
 	}
 	switch {
 	case len(current) > 0 && local.capacity == 1:
-		local.Service = unprotected(local.Service)
+		local.Service = unprotected(local.Service, match)
 	case len(current) > 0 && local.capacity > 0:
-		return split(append([]Site{local}, current...), stale)
+		return split(append([]Site{local}, current...), stale, match)
 	case len(current) > 0:
-		return split(current, stale)
+		return split(current, stale, match)
 	case local.capacity == 0 && len(stale) > 0:
-		return split(stale, nil)
+		return split(stale, nil, match)
 	case len(protected) > 0 && !serves(local.Service, match):
 		return Route{Whole: protected[0], Split: protected[:1]}
 	}
@@ -190,7 +196,7 @@ func serves(v *ServiceView, match func(*InstanceView) bool) bool {
 
 // split assigns traffic to the sites in order, each up to its capacity. If the total capacity is
 // insufficient, the excess is spread over the sites in proportion to their capacity.
-func split(sites, fallbacks []Site) Route {
+func split(sites, fallbacks []Site, match func(*InstanceView) bool) Route {
 	left := 1.0
 	for i := range sites {
 		sites[i].Share = min(left, sites[i].capacity)
@@ -200,20 +206,30 @@ func split(sites, fallbacks []Site) Route {
 	sites = append(sites, fallbacks...)
 	for i := range sites {
 		sites[i].Share /= 1 - left
-		sites[i].Service = unprotected(sites[i].Service)
+		sites[i].Service = unprotected(sites[i].Service, match)
 		if sites[i].capacity < 1 { // the other sites stand in for the expired instances
-			sites[i].Service = sites[i].Service.with(func(i *InstanceView) bool { return i.Serving && !i.overdue() })
+			sites[i].Service = narrow(sites[i].Service, match, func(i *InstanceView) bool { return !i.overdue() })
 		}
 	}
 	return Route{Whole: sites[whole], Split: sites}
 }
 
 // unprotected returns the service as it would be without a protect threshold.
-func unprotected(v *ServiceView) *ServiceView {
+func unprotected(v *ServiceView, match func(*InstanceView) bool) *ServiceView {
 	if !v.Protected {
 		return v
 	}
-	n := *v.with(func(i *InstanceView) bool { return i.Serving && i.Status.Serving() })
+	n := *narrow(v, match, func(i *InstanceView) bool { return i.Status.Serving() })
 	n.Protected = false
 	return &n
+}
+
+// narrow returns the service with traffic only for the instances that keep accepts. If a standby is
+// waiting for the others, they keep their traffic, or the site would have a share and no instance.
+func narrow(v *ServiceView, match, keep func(*InstanceView) bool) *ServiceView {
+	n := v.with(func(i *InstanceView) bool { return i.Serving && keep(i) })
+	if v.HasStandbys() && !serves(n, match) {
+		return v
+	}
+	return n
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // This file decides which instances get traffic. It is pure: the results of the reader's probes are
-// part of the instances. tier.go has the rule for suspects.
+// part of the instances. tier.go has the rule for suspects, and standbys.go that for priorities.
 
 // contact holds what the selection needs to know about an instance beyond its status.
 type contact struct {
@@ -78,7 +78,7 @@ func (s *ServiceView) Select(match func(*InstanceView) bool) *ServiceView {
 
 func (s *ServiceView) dependsOnFilter() bool {
 	undecided := func(i *InstanceView) bool { return i.unconfirmed() || i.mayBeRestarting() }
-	return s.probes != nil || s.Policy.BestPriorityOnly ||
+	return s.probes != nil || s.HasStandbys() ||
 		slices.ContainsFunc(s.Instances, undecided) || slices.ContainsFunc(s.Workers, undecided)
 }
 
@@ -153,7 +153,7 @@ type selection struct {
 	// instances of a protected service.
 	healthy, workers, tolerated tiers
 	// firstUsable is the best priority that has a usable healthy instance, or noPriority. best is the
-	// priority that BestPriorityOnly chooses.
+	// priority that gets the traffic, or noPriority if there is no choice.
 	firstUsable, best uint32
 }
 
@@ -231,10 +231,6 @@ func (c *selection) serves(i *InstanceView) bool {
 		return true // a short restart must not send the clients to a standby and back
 	}
 	return c.isUsable(i)
-}
-
-func (c *selection) isHeldBack(i *InstanceView) bool {
-	return c.service.Policy.BestPriorityOnly && i.priority() != c.best
 }
 
 // needsProtection reports whether so few instances are healthy that the protect threshold applies.

@@ -91,7 +91,6 @@ func TestSilentInstancesGetTrafficOnlyWhileTooFewOthersRemain(t *testing.T) {
 	for _, c := range []struct {
 		name, fleet, want string
 		protect           float64
-		bestOnly          bool
 	}{
 		{name: "one of many", fleet: "p p p ps", want: "+++-"},
 		{name: "half", fleet: "p p ps po", want: "++--"},
@@ -124,38 +123,37 @@ func TestSilentInstancesGetTrafficOnlyWhileTooFewOthersRemain(t *testing.T) {
 		{name: "only the slow one may be probed", fleet: "pea ps ps", want: "+++"},
 		{name: "a slow one among dead ones", fleet: "pea psx pox", want: "+--"},
 		{name: "slow standbys", fleet: "p pbe pbe", want: "+--"},
-		{name: "a primary restarts", fleet: "ce pb", want: "++"},
-		{name: "one of two primaries restarts", fleet: "ce p pb", want: "-++"},
+		{name: "a primary restarts", fleet: "ce pb", want: "+-"},
+		{name: "one of two primaries restarts", fleet: "ce p pb", want: "-+-"},
 		{name: "the only one restarts", fleet: "ce", want: "-"},
 		{name: "a standby restarts", fleet: "p ceb", want: "+-"},
 		{name: "only the standby accepts", fleet: "pox pboa", want: "-+"},
 		{name: "an expired primary accepts", fleet: "poa pb", want: "-+"},
-		{name: "best only", fleet: "p pb", want: "+-", bestOnly: true},
-		{name: "best only, restarting", fleet: "ce pb", want: "+-", bestOnly: true},
-		{name: "best only, silent", fleet: "psx pb", want: "+-", bestOnly: true},
-		{name: "best only, failed", fleet: "c pb", want: "-+", bestOnly: true},
-		{name: "best only, drained", fleet: "pd pb", want: "-+", bestOnly: true},
-		{name: "best only, protected", fleet: "c pb", want: "-+", bestOnly: true, protect: 0.5},
-		{name: "best only, all fail", fleet: "c cb", want: "+-", bestOnly: true, protect: 0.5},
-		{name: "both agents crash", fleet: "poka pbsa", want: "+-", bestOnly: true},
-		{name: "all agents crash", fleet: "poa pbsa", want: "+-", bestOnly: true},
-		{name: "a kept primary is dead", fleet: "pokx pbsa", want: "-+", bestOnly: true},
+		{name: "a standby", fleet: "p pb", want: "+-"},
+		{name: "a silent primary", fleet: "psx pb", want: "+-"},
+		{name: "a failed primary", fleet: "c pb", want: "-+"},
+		{name: "a drained primary", fleet: "pd pb", want: "-+"},
+		{name: "a protected primary", fleet: "c pb", want: "-+", protect: 0.5},
+		{name: "all priorities fail", fleet: "c cb", want: "+-", protect: 0.5},
+		{name: "both agents crash", fleet: "poka pbsa", want: "+-"},
+		{name: "all agents crash", fleet: "poa pbsa", want: "+-"},
+		{name: "a kept primary is dead", fleet: "pokx pbsa", want: "-+"},
 		{name: "a kept primary delays no standby", fleet: "poka pb", want: "-+"},
 		{name: "a kept instance is no last resort", fleet: "pokx", want: "-"},
 		{name: "the heavier one hangs", fleet: "pl pea", want: "+-"},
 		{name: "the old primary", fleet: "ps p c c", want: "-+--"},
 		{name: "silent and failing", fleet: "cs cs ps", want: "--+"},
-		{name: "a standby waits for the expiry", fleet: "ps pb pb", want: "+++"},
+		{name: "a standby waits for the expiry", fleet: "ps pb pb", want: "+--"},
 		{name: "a standby takes over", fleet: "po pb", want: "-+"},
-		{name: "a standby is not needed", fleet: "p poa poa poa pb", want: "+++++"},
+		{name: "a standby is not needed", fleet: "p poa poa poa pb", want: "++++-"},
 		{name: "a silent standby", fleet: "p pbs", want: "+-"},
-		{name: "all priorities have expired", fleet: "po pbo", want: "++"},
+		{name: "all priorities have expired", fleet: "po pbo", want: "+-"},
 		{name: "a wrong check after replacements", fleet: "po po p c c p", want: "--++++", protect: 0.5},
 		{name: "a dead host under protection", fleet: "c c c cs", want: "+++-", protect: 0.5},
 		{name: "silence does not trip the threshold", fleet: "ps p c c", want: "-+--", protect: 0.4},
 		{name: "silence is no failure", fleet: "c ps ps ps", want: "-+++", protect: 0.5},
 	} {
-		s := probedFleet(c.fleet, registry.Service{ProtectThreshold: c.protect, BestPriorityOnly: c.bestOnly})
+		s := probedFleet(c.fleet, registry.Service{ProtectThreshold: c.protect})
 		v := s.Service("", "web")
 		if got := traffic(v, everyInstance); got != c.want || v.Serving != strings.Count(c.want, "+") {
 			t.Errorf("%s: %s: got %s and %d serving, want %s", c.name, c.fleet, got, v.Serving, c.want)
@@ -171,13 +169,40 @@ func TestSilentInstancesGetTrafficOnlyWhileTooFewOthersRemain(t *testing.T) {
 func TestInstancesAreSelectedAfterTheFilter(t *testing.T) {
 	tagged := func(i *InstanceView) bool { return slices.Contains(i.Instance.Tags, "t") }
 	for words, want := range map[string]string{"p p p pts": "+", "ps ps ps ps pt pts": "+-", "p ptb": "+"} {
-		s := probedFleet(words, registry.Service{BestPriorityOnly: true})
+		s := probedFleet(words, registry.Service{})
 		before := traffic(s.Service("", "web"), everyInstance)
 		if got := traffic(s.Route("default", "web", tagged).Whole.Service, tagged); got != want {
 			t.Errorf("%s: got %s, want %s", words, got, want)
 		}
 		if after := traffic(s.Service("", "web"), everyInstance); after != before {
 			t.Errorf("%s: the snapshot changed from %s to %s", words, before, after)
+		}
+	}
+}
+
+func TestBalancersSeeStandbysUnlessThePolicyForbidsIt(t *testing.T) {
+	for _, c := range []struct {
+		fleet, want string
+		policy      registry.Service
+	}{
+		{fleet: "p pb cb", want: "++-"},
+		{fleet: "ce pb", want: "++"},
+		{fleet: "c pb", want: "-+", policy: registry.Service{ProtectThreshold: 0.5}},
+		{fleet: "p pb", want: "+-", policy: registry.Service{BestPriorityOnly: true}},
+	} {
+		route := probedFleet(c.fleet, c.policy).RouteWithStandbys("default", "web", everyInstance)
+		if got := traffic(route.Whole.Service, everyInstance); got != c.want {
+			t.Errorf("%s with %+v: got %s, want %s", c.fleet, c.policy, got, c.want)
+		}
+	}
+}
+
+func TestSiteWhoseStandbyIsWaitingKeepsItsPrimaryDuringAFailover(t *testing.T) {
+	for _, words := range []string{"ce pb", "poa pbsa"} {
+		v := probedFleet(words, registry.Service{ProtectThreshold: 0.5}).Service("default", "web")
+		route := split([]Site{{Service: v, capacity: 0.5}}, nil, everyInstance)
+		if got := traffic(route.Whole.Service, everyInstance); got != "+-" {
+			t.Errorf("%s: got %s, want +-", words, got)
 		}
 	}
 }

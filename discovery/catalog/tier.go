@@ -33,7 +33,6 @@ type tier struct {
 
 	onTime         bool // some instance's lease has not expired
 	inContact      bool // some instance's host is not silent
-	anyKept        bool
 	anyAccepts     bool // some silent suspect accepts connections
 	probesWork     bool // some probe has succeeded
 	belowThreshold bool // the confirmed fraction is at or below the protect threshold
@@ -84,9 +83,8 @@ func newTiers(instances []*InstanceView, include func(*InstanceView) bool, polic
 		t.belowThreshold = threshold > 0 && float64(t.confirmed.count) <= threshold*size
 		t.standby = anyConfirmed
 		// If all agents crash, a standby must not get the traffic just because its lease expires a little
-		// later. Waiting is safe where the leader removes a primary whose standby has taken over.
-		waitsForContact := t.anyKept || policy.BestPriorityOnly
-		t.takenOver = !t.onTime && (whole.inContact || (whole.onTime && !waitsForContact))
+		// later. Waiting is safe, because the leader removes a primary whose standby has taken over.
+		t.takenOver = !t.onTime && whole.inContact
 		t.outranked = !t.onTime && (whole.onTime || whole.anyAccepts)
 		anyConfirmed = anyConfirmed || t.confirmed.count > 0
 	}
@@ -96,7 +94,6 @@ func newTiers(instances []*InstanceView, include func(*InstanceView) bool, polic
 func (t *tier) add(i *InstanceView) {
 	t.onTime = t.onTime || !i.overdue()
 	t.inContact = t.inContact || !i.Suspect
-	t.anyKept = t.anyKept || i.contact.kept
 	t.probesWork = t.probesWork || i.contact.reach == accepted
 	if !i.unconfirmed() {
 		t.confirmed.add(i)

@@ -23,10 +23,6 @@ func TestFirstAddressFollowsPriorityAndWeight(t *testing.T) {
 			[]string{"10.0.0.1:81/http priority=20 weight=900", "10.0.0.1:80/http", "10.0.0.2:80/http"},
 			map[string]float64{"10.0.0.1": 0.5, "10.0.0.2": 0.5},
 		},
-		"a primary of the other family": {
-			[]string{"[2001:db8::1]:80/http priority=1", "10.0.0.1:80/http priority=20", "10.0.0.2:80/http"},
-			map[string]float64{"10.0.0.2": 1},
-		},
 		"a primary with a host name": {
 			[]string{"a.example:80/http", "10.0.0.1:80/http priority=20"}, map[string]float64{"a.example.": 1},
 		},
@@ -57,6 +53,21 @@ func TestFirstAddressFollowsPriorityAndWeight(t *testing.T) {
 				t.Errorf("%s: the first records are %v, want about %v", name, got, c.want)
 				break
 			}
+		}
+	}
+}
+
+// A client that asks for both families would otherwise get the primary and the standby.
+func TestStandbyOfTheOtherFamilyIsLeftOut(t *testing.T) {
+	snap, err := parseSnapshot(1, "inst default/web/a [2001:db8::1]:80/http priority=1\n"+
+		"inst default/web/b 10.0.0.2:80/http")
+	if err != nil {
+		t.Fatal(err)
+	}
+	z := testZone(t)
+	for qtype, want := range map[uint16]int{dns.TypeA: 0, dns.TypeAAAA: 1, dns.TypeSRV: 1} {
+		if got := z.Build(snap, Question{Name: absolute(z, "web.svc"), Type: qtype}).Records; len(got) != want {
+			t.Errorf("%s: got %v, want %d records", dns.TypeToString[qtype], got, want)
 		}
 	}
 }

@@ -39,8 +39,8 @@ type Service struct {
 	// MaxAddresses, if not 0, replaces MaxAnswers for A and AAAA records. A value of 1 keeps
 	// clients that sort addresses, such as glibc, from overriding priorities and weights.
 	MaxAddresses uint32
-	// BestPriorityOnly limits each lookup to the best priority that can take traffic, after the
-	// lookup's filters. Otherwise standbys are listed too, and most clients use them like the primary.
+	// BestPriorityOnly keeps the Go balancer from trying a standby when it cannot reach a primary
+	// that still gets traffic. Other lookups return only the best priority in any case.
 	BestPriorityOnly bool
 	// Failover lists, in order of preference, the linked data centres that take the service's
 	// traffic while too few local instances are healthy.

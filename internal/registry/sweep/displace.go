@@ -52,7 +52,7 @@ func (t *takeovers) displace(r *kept.Record, suspected time.Time, scope peerScop
 	}
 
 	for _, labels := range replaced {
-		by := t.peersOf(service, in.PriorityOrDefault(), labels, scope).instances
+		by := t.successorsOf(service, in, labels, scope).instances
 		if len(by) > 0 && len(r.Replacements) < maxLabelSets && !hasLeft(r, labels) {
 			r.Replacements, changed = append(slices.Clip(r.Replacements), replacementFor(in, by[0], labels)), true
 		}

@@ -33,6 +33,7 @@
 //
 // Confirmed instances of any priority can replace an expired one. If many leases expired together,
 // instances from before the silence count only if its agent was shut down and theirs kept running.
+// A standby that has taken over always counts, but only in the lookups that it matches.
 //
 // For an expired instance with the tags primary and shard-a, in the zone z1:
 //
@@ -47,8 +48,6 @@
 // An expired instance also ends before its time if:
 //
 //   - it is deregistered or drained, or its host is drained, revoked or forgotten;
-//   - a standby takes over under BestPriorityOnly, whatever its tags, and has been confirmed for 25
-//     s;
 //   - a host with its address, or an instance with its address and port, first appears after it
 //     went silent;
 //   - another machine waits for its host's ephemeral name;

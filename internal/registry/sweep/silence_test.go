@@ -214,15 +214,11 @@ func TestSuspectTimeBlocksNothing(t *testing.T) {
 	testSilence(t, "a standby", func(f *fixture) {
 		f.register("web", "h9", f.keptLease(), at("10.0.0.9", 80), func(in *registry.Instance) { in.Priority = 20 })
 		f.loseThree(func() {})
-		f.run(takeoverTime)
-		f.wantKeys(keyspace.Instances+"default/web/", "h1 h2 h3 h9")
-		f.done(f.client.Put(f.Context(), registry.ServiceKey("default", "web"), []byte(`{"best_priority_only":true}`)))
-		f.run(time.Second)
+		f.run(takeoverTime + time.Second)
 		f.wantKeys(keyspace.Instances+"default/web/", "h9")
 	})
 
 	testSilence(t, "a standby that returns from the same outage", func(f *fixture) {
-		f.done(f.client.Put(f.Context(), registry.ServiceKey("default", "web"), []byte(`{"best_priority_only":true}`)))
 		h := f.startAgent("h9", "web", f.lease())
 		f.register("web", "h9", h.Lease, at("10.0.0.9", 80), func(in *registry.Instance) { in.Priority = 20 })
 		f.loseThree(func() {})

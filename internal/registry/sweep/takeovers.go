@@ -49,12 +49,7 @@ func (t *takeovers) isReplaced(in *registry.Instance, labels []label, suspected 
 	if service == nil {
 		return false
 	}
-	p := t.peersOf(service, in.PriorityOrDefault(), labels, scope)
-	if service.Policy.BestPriorityOnly { // the policy declares any standby a replacement
-		if all := t.peersOf(service, in.PriorityOrDefault(), nil, allPeers); all.standbyServes() {
-			p = all
-		}
-	}
+	p := t.successorsOf(service, in, labels, scope)
 
 	// The time starts at the last change, so that it does not start again with each leader.
 	var since time.Time
@@ -72,6 +67,17 @@ func (t *takeovers) isReplaced(in *registry.Instance, labels []label, suspected 
 	}
 	t.after[key] = since
 	return t.now.Sub(since) >= takeoverTime
+}
+
+// successorsOf sums up the instances that can replace in, in the lookup of the labels. A standby that
+// has taken over that lookup counts whatever the scope, because it was registered for this purpose.
+func (t *takeovers) successorsOf(
+	service *catalog.ServiceView, in *registry.Instance, labels []label, scope peerScope,
+) *peers {
+	if all := t.peersOf(service, in.PriorityOrDefault(), labels, allPeers); all.standbyServes() {
+		return all
+	}
+	return t.peersOf(service, in.PriorityOrDefault(), labels, scope)
 }
 
 func latest(a, b time.Time) time.Time {

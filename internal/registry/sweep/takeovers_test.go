@@ -61,6 +61,33 @@ func TestKeptInstanceEndsOnceItIsReplaced(t *testing.T) {
 	}
 }
 
+func TestStandbyReplacesAPrimaryOnlyInTheLookupsThatItMatches(t *testing.T) {
+	for _, policy := range []string{`{}`, `{"best_priority_only":true}`} {
+		testSilence(t, policy, func(f *fixture) {
+			f.done(f.client.Put(f.Context(), registry.ServiceKey("default", "web"), []byte(policy)))
+			f.register("web", "h9", f.keptLease(), at("10.0.0.9", 80), func(in *registry.Instance) {
+				in.Priority, in.Tags = 20, []string{"replica", "a"}
+			})
+			f.loseThree(func() {
+				for _, node := range []string{"h1", "h2", "h3"} {
+					f.register("web", node, f.host(node).Lease, func(in *registry.Instance) {
+						in.Tags = []string{"primary", "a"}
+					})
+				}
+			})
+			f.run(2 * takeoverTime)
+
+			ref := registry.Ref{NS: "default", Svc: "web", ID: "h1"}
+			stored, _ := f.member.View().KV.Get([]byte(kept.Key(ref)))
+			r, err := kept.Decode(ref, stored.Value())
+			f.ok(err)
+			if !r.Displaced || !hasLeft(r, []label{{tag: "a"}}) || hasLeft(r, []label{{tag: "primary"}}) {
+				f.Errorf("got %+v, want it to stay only in the lookups of the tag primary", r)
+			}
+		})
+	}
+}
+
 func TestTakeoverTimeRestartsOnlyIfTheInstanceIsNeeded(t *testing.T) {
 	for status, want := range map[registry.Status]string{
 		registry.StatusPassing: "", registry.StatusCritical: "db/h1",

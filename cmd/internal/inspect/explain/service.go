@@ -22,6 +22,8 @@ type serviceBuilder struct {
 	removals []Event // the events that removed an instance
 	// replayed is the service after the last replayed revision, or nil before the first one.
 	replayed *catalog.ServiceView
+	// hasStandbys is set if the instances differ in priority, now or after a replayed revision.
+	hasStandbys bool
 }
 
 // Service returns the timeline of a service, or of one instance if ref has an ID. It fails only if
@@ -31,6 +33,7 @@ func Service(ctx context.Context, src Source, ref registry.Ref) (Timeline, error
 	s.ignore = isRefresh
 	snap := s.snapshot(s.At, nil)
 	now := snap.Service(ref.NS, ref.Svc)
+	s.hasStandbys = now.HasStandbys()
 	s.gather(now)
 	unhealthy := s.findUnhealthy(now)
 	revs := []int64{s.get(s.At, registry.ServiceKey(ref.NS, ref.Svc)).ModRevision()}
@@ -195,14 +198,14 @@ func (s *serviceBuilder) replay(changes []change) {
 	for _, c := range changes {
 		kind, ref, _ := registry.ParseKey(c.key())
 		ids = append(ids, ref.ID)
-		if ref.ID == "" || kind == registry.KindNodeOverride || couplesInstances(policy) || isEarlySign(c) {
+		if ref.ID == "" || kind == registry.KindNodeOverride || s.couplesInstances(policy) || isEarlySign(c) {
 			ids = nil // any instance may be affected
 			break
 		}
 	}
 	before, after := s.view(earlier, ids), s.view(at, ids)
 	s.catchUp(before)
-	s.replayed = after
+	s.replayed, s.hasStandbys = after, s.hasStandbys || after.HasStandbys()
 	first := len(s.Events)
 	for _, c := range changes {
 		// Report a check without a result only if it took an instance out of DNS.
@@ -216,8 +219,8 @@ func (s *serviceBuilder) replay(changes []change) {
 }
 
 // couplesInstances reports whether a change to one instance can affect the traffic of another.
-func couplesInstances(p registry.Service) bool {
-	return p.ProtectThreshold > 0 || len(p.Failover) > 0 || p.BestPriorityOnly
+func (s *serviceBuilder) couplesInstances(p registry.Service) bool {
+	return p.ProtectThreshold > 0 || len(p.Failover) > 0 || s.hasStandbys
 }
 
 // catchUp adds an event to an instance's timeline if other instances affected its traffic between
@@ -225,7 +228,10 @@ func couplesInstances(p registry.Service) bool {
 // no revision.
 func (s *serviceBuilder) catchUp(next *catalog.ServiceView) {
 	id, last := s.subject.ID, s.replayed
-	if id == "" || !s.complete || last == nil || !couplesInstances(last.Policy) || !inDNS(last.Instance(id)) && !inDNS(next.Instance(id)) {
+	if id == "" || !s.complete || last == nil || !s.couplesInstances(last.Policy) {
+		return
+	}
+	if !inDNS(last.Instance(id)) && !inDNS(next.Instance(id)) {
 		return
 	}
 	e := Event{Phrase: phrase.New("instance.affected", "instance", id, "service", hostrecord.ServiceName(next.NS, next.Name)), Level: warn}

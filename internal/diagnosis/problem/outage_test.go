@@ -70,6 +70,21 @@ func TestMinimumDoesNotHideALostTag(t *testing.T) {
 	}
 }
 
+func TestMinimumDoesNotHideTheLossOfOneShardsPrimary(t *testing.T) {
+	shards := func(spare string) func(*world) {
+		return func(w *world) {
+			w.policy = &registry.Service{NS: "default", Name: "web", MinHealthy: 1}
+			w.add("web/a", crit, 1).Instance.Tags = []string{"primary", "shard-a"}
+			w.add("web/b", pass, 9).Instance.Tags = strings.Fields(spare)
+			w.add("web/c", pass, 9).Instance.Tags = []string{"primary", "shard-b"}
+		}
+	}
+	run(t, map[string]scenario{
+		"lost": {ids: "service_degraded/web", has: []string{"service_degraded_tags"}, stage: shards("replica shard-a")},
+		"kept": {stage: shards("eu primary shard-a")},
+	})
+}
+
 func TestExternalNameExcusesNoOutage(t *testing.T) {
 	external := func(stage func(*world)) func(*world) {
 		return func(w *world) {

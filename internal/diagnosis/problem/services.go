@@ -184,8 +184,10 @@ func (e *evaluation) describeDegraded(name string, c *census) Problem {
 	}
 	if len(stuck) > 0 {
 		kind, args = kind+"_starting", append(args, "starting", len(stuck))
-	} else if tag := verdict.LostTag(c.tags); tag != "" && e.minHealthy(c.name()) > 0 {
-		kind, args = kind+"_tag", append(args, "tag", tag)
+	} else if tags := verdict.LostTags(c.tags); len(tags) == 1 && e.minHealthy(c.name()) > 0 {
+		kind, args = kind+"_tag", append(args, "tag", tags[0])
+	} else if len(tags) > 1 && e.minHealthy(c.name()) > 0 {
+		kind, args = kind+"_tags", append(args, "tags", strings.Join(tags, ", "))
 	}
 	p.Problem = phrase.New(kind, args...)
 	if len(stuck) > 0 && c.count[failing] == 0 {

@@ -17,7 +17,7 @@ type facts struct {
 	healthy    bool // an instance is healthy
 	impaired   bool // an instance fails, warns, is silent or is stuck, or the minimum is not met
 	enough     bool // there is a minimum, and that many instances pass
-	tagLost    bool // a failing instance has a tag that no healthy one has
+	tagLost    bool // no healthy instance has all tags of some failing or silent one
 
 	minimum bool // the policy has a minimum
 	routine bool // the service looks retired, or is being deployed
@@ -67,7 +67,7 @@ func (e *evaluation) ownFacts(c *census) facts {
 		healthy:  c.healthy() > 0,
 		impaired: c.healthy() < minimum || c.count.Sum(failing, warning, silent) > 0 || len(e.stuckStarting(c)) > 0,
 		enough:   minimum > 0 && c.count[passing] >= minimum,
-		tagLost:  c.count[failing] > 0 && verdict.LostTag(c.tags) != "",
+		tagLost:  c.count.Sum(failing, silent) > 0 && verdict.LostTags(c.tags) != nil,
 		minimum:  minimum > 0,
 		outage:   record != nil && record.Outage,
 		silent:   c.count.Verdict() == verdict.Silent && !e.leasesExpired(c),

@@ -4,6 +4,7 @@ package verdict
 
 import (
 	"iter"
+	"slices"
 
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/registry"
@@ -86,37 +87,44 @@ func (c *Count) Verdict() Verdict {
 	return Empty
 }
 
-// LostTag returns a tag that a failing instance has and no healthy one has, or "", given the
-// condition and the tags of each instance.
-func LostTag(instances iter.Seq2[Condition, []string]) string {
-	var wanted []string
-	served := map[string]bool{}
+// LostTags returns tags that a failing or unconfirmed instance has, and that no healthy one has
+// together, given the condition and the tags of each instance. It returns a single tag if that is
+// lost by itself, and nil if every lookup by tags still finds a healthy instance.
+func LostTags(instances iter.Seq2[Condition, []string]) []string {
+	var wanted, served [][]string
 	for condition, tags := range instances {
-		switch condition {
-		case Failing:
-			wanted = append(wanted, tags...)
-		case Passing, Warning:
-			for _, tag := range tags {
-				served[tag] = true
-			}
-		default:
+		switch {
+		case len(tags) == 0:
+		case condition == Failing, condition == Unconfirmed:
+			wanted = append(wanted, tags)
+		case condition == Passing, condition == Warning:
+			served = append(served, tags)
 		}
 	}
-	for _, tag := range wanted {
-		if !served[tag] {
-			return tag
-		}
+	isLost := func(tags ...string) bool {
+		return !slices.ContainsFunc(served, func(has []string) bool {
+			return !slices.ContainsFunc(tags, func(tag string) bool { return !slices.Contains(has, tag) })
+		})
 	}
-	return ""
+	for _, tags := range wanted {
+		if !isLost(tags...) {
+			continue
+		}
+		if k := slices.IndexFunc(tags, func(tag string) bool { return isLost(tag) }); k >= 0 {
+			return tags[k : k+1]
+		}
+		return tags
+	}
+	return nil
 }
 
 // expecting is like Verdict, for a service whose policy has the given MinHealthy. The instances are
-// those that c counts, as for [LostTag].
+// those that c counts, as for [LostTags].
 func (c *Count) expecting(minHealthy uint32, instances iter.Seq2[Condition, []string]) Verdict {
 	switch v := c.Verdict(); {
 	case minHealthy == 0, v == Silent, v == Withdrawn:
 		return v
-	case c[Passing] >= int(minHealthy) && (c[Failing] == 0 || LostTag(instances) == ""):
+	case c[Passing] >= int(minHealthy) && (c.Sum(Failing, Unconfirmed) == 0 || LostTags(instances) == nil):
 		return Healthy
 	case c.Sum(Passing, Warning) > 0:
 		return Degraded

@@ -33,6 +33,10 @@ func (a *API) listServices(w http.ResponseWriter, q *http.Request) error {
 	}
 	spaces := lowerNonEmpty(q.URL.Query()["namespace"])
 	ctx := q.Context()
+	var link catalog.Link
+	if dc := dcOf(q); dc != "" {
+		link, _ = a.cfg.Source.Snapshot().Link(dc)
+	}
 	all := slices.Collect(s.Services(""))
 	for _, v := range all {
 		if len(spaces) > 0 && !slices.Contains(spaces, v.NS) || !workers && !v.HasPolicy && len(v.Instances) == 0 || !wanted.matches(v) {
@@ -43,7 +47,7 @@ func (a *API) listServices(w http.ResponseWriter, q *http.Request) error {
 				return err
 			}
 		}
-		out.Services = append(out.Services, summarize(v))
+		out.Services = append(out.Services, summarize(verdict.Through(link, v)))
 		if withTags {
 			out.addTags(v)
 		}

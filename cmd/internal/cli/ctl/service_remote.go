@@ -16,10 +16,16 @@ import (
 
 const dcUsage = "name of a linked data centre; read its services from the local replica"
 
+// A replica is the registry of another data centre, with the link that replicates it.
+type replica struct {
+	*catalog.Snapshot
+	link catalog.Link
+}
+
 // readCopy reads the local replica of the registry of data centre dc. It reads the service svc, or
 // all services if svc is the zero value. It prints a warning if the data is stale, and returns nil
 // if dc is the local data centre.
-func (v *invocation) readCopy(ctx context.Context, dc string, svc catalog.ServiceName) (*catalog.Snapshot, error) {
+func (v *invocation) readCopy(ctx context.Context, dc string, svc catalog.ServiceName) (*replica, error) {
 	if dc == "" {
 		return nil, nil
 	}
@@ -32,10 +38,16 @@ func (v *invocation) readCopy(ctx context.Context, dc string, svc catalog.Servic
 		return nil, err
 	}
 	remote, err := s.In(dc)
-	if l, _ := s.Link(dc); err == nil && l.Stale {
-		fmt.Fprintf(v.err, "Warning: no contact with %s for %s; showing the last known state of that data centre\n", dc, time.Since(l.Heard).Truncate(time.Second))
+	if err != nil {
+		return nil, err
 	}
-	return remote, err
+	l, _ := s.Link(dc)
+	if l.Stale {
+		fmt.Fprintf(v.err, "Warning: no contact with %s for %s; showing the last known state of that data centre\n", dc, time.Since(l.Heard).Truncate(time.Second))
+	} else if l.Error != "" {
+		fmt.Fprintf(v.err, "Warning: the link to %s is stuck; showing the last known state of that data centre\n", dc)
+	}
+	return &replica{remote, l}, nil
 }
 
 // remoteInstances describes the instances of a service in a linked data centre.
@@ -64,7 +76,7 @@ func (v *invocation) listServicesIn(ctx context.Context, dc, namespace string, w
 	r := servicesResult{Revision: remote.Rev(), Services: []serviceLine{}}
 	for s := range remote.Services(namespace) {
 		line := serviceLine{Namespace: s.NS, Name: s.Name, Protected: s.Protected, Verdict: verdict.Empty}
-		for _, i := range remoteInstances(s, workers) {
+		for _, i := range remoteInstances(verdict.Through(remote.link, s), workers) {
 			line.count(i)
 		}
 		if line.Instances > 0 || s.HasPolicy {
@@ -96,6 +108,7 @@ func (v *invocation) showServiceIn(ctx context.Context, dc, namespace, name stri
 			hint: fmt.Sprintf("'service list --dc %s' shows the services of that data centre", remote.DC()),
 		}
 	}
+	s = verdict.Through(remote.link, s)
 	r := serviceResult{Revision: remote.Rev(), Namespace: namespace, Name: name, Instances: remoteInstances(s, workers), Protected: s.Protected}
 	if s.HasPolicy {
 		r.Policy = &s.Policy

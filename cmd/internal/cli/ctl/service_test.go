@@ -40,3 +40,23 @@ func TestServiceListAndShowRevealWarningsAndProtection(t *testing.T) {
 		}
 	})
 }
+
+func TestServicesOfAStaleReplicaAreNotListedAsHealthy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := membertest.Open(t).Client(t)
+		golden.Write(t, client, "key dc/name us")
+		golden.Write(t, client, "inst eu:web/i 10.0.0.1:80")
+		v := &invocation{client: client, err: io.Discard}
+		for _, c := range [][3]string{{"0s", "healthy", "PASSING"}, {"1m", "silent", "SUSPECT"}} {
+			golden.Write(t, client, "heard eu "+c[0])
+			list, err := v.listServicesIn(t.Context(), "eu", "", false)
+			if err != nil || string(list.Services[0].Verdict) != c[1] || list.Services[0].Serving != 1 {
+				t.Errorf("heard %s ago: got %+v, %v, want a serving service that is %s", c[0], list, err, c[1])
+			}
+			shown, err := v.showServiceIn(t.Context(), "eu", "default", "web", false)
+			if err != nil || shown.Instances[0].Status != c[2] {
+				t.Errorf("heard %s ago: got %+v, %v, want the status %s", c[0], shown, err, c[2])
+			}
+		}
+	})
+}

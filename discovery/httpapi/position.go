@@ -12,7 +12,7 @@ import (
 // A position is a revision together with a history tag. The tag is a hash of the cluster's history
 // ID, which changes when the cluster is restored or replaced. Event IDs and ETags encode positions.
 //
-// Event IDs are plain revisions unless the client sets the history_ids parameter. They are integers
+// Event IDs have a tag unless the client sets history_ids to false. They are integers
 // either way. An ID with a tag is above any real revision and below 10^14:
 //
 //	95 01234 00000042 = taggedBase + 1234*tagUnit + 42: revision 42, history tag 1234

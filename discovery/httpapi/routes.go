@@ -74,7 +74,11 @@ func routes() []route {
 		{name: "status", doc: "Select only instances with this status. May be repeated. The value 'any' selects all instances. By default, only instances that get traffic are selected.", many: true},
 	}
 	resumed := param{name: "rev", doc: "For a stream: the ID of the last event received, for clients that cannot set the Last-Event-ID header.", kind: revisionParam}
-	historyIDs := param{name: "history_ids", doc: "If true, event IDs include a hash of the cluster's history ID, so that a resumed stream detects that the cluster was replaced."}
+	historyIDs := param{
+		name: "history_ids",
+		doc: "If false, event IDs omit the hash of the cluster's history ID, " +
+			"and a resumed stream may miss that the cluster was replaced. The default is true.",
+	}
 	serviceList := param{name: "service", doc: "A service name. May be repeated.", many: true, required: true}
 	audit := []param{{name: "by", doc: "The author of the change. The default is the client's address."}, {name: "reason", doc: "The reason for the change."}}
 	return []route{

@@ -204,9 +204,9 @@ func TestEventIDsOfReplacedClusterAreNotResumed(t *testing.T) {
 	for name, others := range map[string][]string{"lower": nil, "equal": {"key /x 1"}, "higher": {"key /x 1", "key /x 2"}} {
 		t.Run(name, func(t *testing.T) {
 			withRemote(t, []string{"key /x 1", "inst web/old 10.0.0.1:80"}, func(r *remote) {
-				lookup, s := r.open("services/web"), r.open("watch?service=web")
+				lookup, s := r.open("services/web"), r.open("watch?service=web&history_ids=false")
 				id := lastID(r.expect(s, "id:old"))
-				tagged := lastID(r.expect(r.open("watch?service=web&history_ids=true"), "id:old"))
+				tagged := lastID(r.expect(r.open("watch?service=web"), "id:old"))
 				if p, err := parsePosition(tagged); id != "3" || err != nil || p.rev != 3 || p.history == 0 {
 					r.Fatalf("the event IDs are %s and %s; want revision 3, alone and with the history", id, tagged)
 				}

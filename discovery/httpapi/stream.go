@@ -76,7 +76,7 @@ type follower struct {
 	reset bool
 
 	history historyTag // the hash of the history ID that rev belongs to, or 0 if unknown
-	// tagged is set if the client requested event IDs that include the history tag.
+	// tagged is set unless the client requested event IDs without the history tag.
 	tagged bool
 	// withheld marks the services whose snapshot has not been sent yet, because their data is not
 	// loaded.
@@ -98,6 +98,7 @@ func (a *API) stream(w http.ResponseWriter, q *http.Request, names []catalog.Ser
 	if s.tagged, err = boolParam(q, "history_ids"); err != nil {
 		return err
 	}
+	s.tagged = s.tagged || q.URL.Query().Get("history_ids") == ""
 	if err := s.authorize(ctx); err != nil {
 		return err
 	}

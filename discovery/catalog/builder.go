@@ -28,6 +28,7 @@ func newBuilder(from *Snapshot) *builder {
 	if from != nil {
 		b.snap = *from
 		b.snap.spared, b.snap.probed, b.snap.prober, b.snap.origin = nil, nil, nil, nil
+		b.snap.amended = nil
 	}
 	return b
 }

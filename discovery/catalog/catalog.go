@@ -92,6 +92,8 @@ type Catalog struct {
 	grace       gracePeriod // guarded by publishing
 	stopOutages func()      // nil unless the catalog grants grace periods
 
+	observed []Observation // guarded by publishing
+
 	prober     *prober // nil unless the catalog probes
 	stopProbes func()
 

@@ -177,7 +177,9 @@ func (c *Catalog) publish(ch Change) {
 
 // publishLocked makes ch.New the current snapshot and notifies the catalog's consumers.
 func (c *Catalog) publishLocked(ch Change) {
+	ch.New = ch.New.withAmended(nil)
 	c.grace.apply(&ch)
+	applyObservations(&ch, c.observed)
 	if c.prober != nil {
 		c.prober.apply(&ch)
 	}

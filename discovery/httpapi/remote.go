@@ -139,7 +139,8 @@ type site struct {
 	// etagSuffix is appended to the ETag, because one revision of the local service can produce
 	// different responses.
 	etagSuffix string
-	// probed is set if probes have changed who gets traffic, which the store's history does not show.
+	// probed is set if probes or this host's checks have changed the result, which the store's history
+	// does not show.
 	probed bool
 	// fresh describes how old this site's data is. It does not include any staleness of
 	// Config.Source, which provides the local data.
@@ -176,6 +177,9 @@ func (a *API) route(
 		if at.probed {
 			at.etagSuffix += fmt.Sprintf("-%x", serving)
 		}
+	}
+	if isAmended(s, n) {
+		at.probed, at.etagSuffix = true, at.etagSuffix+amendedSuffix(s.Service(n.NS, n.Name))
 	}
 	if own == nil || len(own.Policy.Failover) == 0 || !f.failsOver() {
 		return at

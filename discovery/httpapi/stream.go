@@ -188,6 +188,9 @@ func (s *follower) resume(ctx context.Context) error {
 		if s.reset = s.mayHaveRemote(ctx, snap, n, rev) || snap != nil && retained(snap.Service(n.NS, n.Name)).age > 0; s.reset {
 			return nil
 		}
+		if s.reset = isAmended(snap, n); s.reset {
+			return nil
+		}
 		then := snap
 		if snap == nil || rev > snap.Rev() || rev < snap.ServiceRev(n.NS, n.Name) {
 			then, err = s.api.readStore(ctx, n, rev)

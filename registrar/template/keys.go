@@ -103,13 +103,16 @@ func (p *pass) get(s span) ([]sdk.KV, error) {
 		return kvs, nil
 	}
 	kvs, held := p.w.keys.read[s]
-	if !held {
+	last, known := p.w.state.keys[s]
+	if !held && known && p.w.cfg.Catalog.Staleness() > 0 && p.w.mayFollowChecks(p.snap) {
+		kvs = last
+		p.noteStale("the cluster is unreachable; the output file keeps the last known value of %q", s.key)
+	} else if !held {
 		if p.heldKeys {
 			return nil, errReadAgain
 		}
 		var err error
 		if kvs, err = p.w.keys.get(p.ctx, s); err != nil {
-			last, known := p.w.state.keys[s]
 			if !known || !errors.Is(err, sdk.ErrPermissionDenied) {
 				return nil, err
 			}

@@ -134,6 +134,7 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 		p.clash = clashDetector{registrar: a.registrar, client: a.client, catalog: &a.cache.catalog, log: a.log, mayScan: !isSidecar(a.cfg), remedy: a.cloneRemedy()}
 		a.spawn(ctx, p.clash.run)
 	}
+	a.spawn(ctx, a.followOwnChecks)
 	a.report(p.status)
 	a.gauge("rejected_instances", "Instances that the cluster refuses to store.", func() float64 { return float64(len(a.registrar.Status().Rejected)) })
 	a.gauge("registered_instances", "Instances that this agent has registered.", func() float64 { return float64(len(a.registrar.Status().Registered)) })

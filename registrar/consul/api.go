@@ -154,6 +154,8 @@ type request struct {
 	remote bool
 	// copying is set if the request comes from API.Copy instead of a client.
 	copying bool
+	// onlyPassing is set for a lookup of a service's health with the parameter "passing".
+	onlyPassing bool
 	// pins holds the function that releases each pinned topic. It is nil unless the request blocks.
 	pins map[catalog.Topic]func()
 }

@@ -79,6 +79,7 @@ func (s selection) reselect() catalog.Site {
 		return site // the expression is invalid, or is for the catalog's form, which has no health
 	}
 	view, wanted := s.Of(site), map[*catalog.InstanceView]bool{}
+	matches := s.filter(catalog.ServiceName{NS: site.Service.NS, Name: site.Service.Name})
 	selected := site.Service.Select(func(i *catalog.InstanceView) bool {
 		if _, known := wanted[i]; !known && err == nil {
 			wanted[i] = false
@@ -86,7 +87,7 @@ func (s selection) reselect() catalog.Site {
 				wanted[i], err = passes(&entries[0])
 			}
 		}
-		return wanted[i]
+		return wanted[i] && matches(i)
 	})
 	if err == nil {
 		site.Service = selected
@@ -117,6 +118,7 @@ func (a *API) healthOfService(r *request) error {
 	if err != nil {
 		return err
 	}
+	r.onlyPassing = passing
 	kind := oneService
 	if failover && r.query.Get("dc") == "" { // naming a data centre turns failover off, as in DNS
 		kind = routed

@@ -50,11 +50,13 @@ type File struct {
 	// failed. With "keep" (the default) it still sees those instances. With "render" it sees an
 	// empty list.
 	OnEmpty string `yaml:"on_empty"`
-	// Failover makes the template function "service" follow a service's failover policy, as DNS
-	// does. It does not affect a query that names a data centre. Nor does it affect a query for
-	// instances that are not serving traffic.
-	Failover bool `yaml:"failover"`
+	// Failover says whether the template function "service" follows a service's failover policy, as
+	// DNS does. Nil means true. A query that names a data centre never does, and neither does a query
+	// for instances that are not serving traffic.
+	Failover *bool `yaml:"failover"`
 }
+
+func (f *File) followsFailover() bool { return f.Failover == nil || *f.Failover }
 
 // Command is a program and its arguments. In YAML it is a list, or words separated by spaces.
 type Command []string

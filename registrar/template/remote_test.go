@@ -111,16 +111,17 @@ func TestAnExpiredReplicaDoesNotDelayTheFirstRendering(t *testing.T) {
 	})
 }
 
-func TestFailoverIsFollowedOnRequest(t *testing.T) {
+func TestFailoverIsFollowedUnlessTurnedOff(t *testing.T) {
 	const text = `[{{range service "web"}}{{.ID}}{{.DC}}{{end}}][{{range service "web|any"}}{{.ID}}{{end}}][{{range service "web@us"}}{{.ID}}{{end}}]`
 	inBubble(t, text, func(r *rig) {
 		r.link()
 		policy := registry.Service{NS: "default", Name: "web", Failover: []string{"eu"}}
 		r.put(registry.ServiceKey("default", "web"), string(policy.Encode()))
 		r.register("web1", 0, registry.StateDraining)
+		r.file.Failover = new(false)
 		r.start()
 		r.expect("[][web1][]", "current")
-		r.file.Failover = true
+		r.file.Failover = nil
 		must.Get(0, r.renderer.Load().Set(r.Context(), []File{r.file}))
 		r.expect("[web9eu][web1][]", "current")
 		r.register("web1", 0, up)
@@ -150,7 +151,6 @@ func TestFailoverSkipsASiteWithoutTheRequestedStatus(t *testing.T) {
 		policy := registry.Service{NS: "default", Name: "web", Failover: []string{"eu"}}
 		r.put(registry.ServiceKey("default", "web"), string(policy.Encode()))
 		r.register("web1", 0, up)
-		r.file.Failover = true
 		r.start()
 		r.expect("[web1][web1]", "current")
 		golden.Write(r.T, r.client, "health web/web1 WARNING")
@@ -169,14 +169,13 @@ func TestInstancesOfAnEndedFailoverAreNotKept(t *testing.T) {
 		}
 		failOver("eu")
 		r.register("web1", 0, registry.StateDraining)
-		r.file.Failover = true
 		r.start()
 		r.expect("[web9]", "current")
 		failOver()
 		r.expect("[]", "current")
 		failOver("eu")
 		r.expect("[web9]", "current")
-		r.file.Failover = false
+		r.file.Failover = new(false)
 		r.start()
 		r.expect("[]", "current")
 	})

@@ -114,7 +114,7 @@ func (q *query) withdrawn(i *catalog.InstanceView) bool {
 // mayFailOver reports whether the query follows a failover policy that lists dc.
 func (p *pass) mayFailOver(q query, name catalog.ServiceName, dc string) bool {
 	s := q.view.Snapshot.Service(name.NS, name.Name)
-	return p.w.Failover && s != nil && slices.Contains(s.Policy.Failover, dc)
+	return p.w.followsFailover() && s != nil && slices.Contains(s.Policy.Failover, dc)
 }
 
 // removals describes how the instances that match a query were removed.

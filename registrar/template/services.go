@@ -93,8 +93,11 @@ func (p *pass) service(args ...string) ([]instance, error) {
 func (p *pass) resolve(key string, q query, name catalog.ServiceName) []instance {
 	p.followed = true
 	tagged := func(i *catalog.InstanceView) bool { return q.tagged(&i.Instance) }
+	if !q.wants(consulview.Warning) {
+		tagged = q.view.PassingOnly(name, tagged)
+	}
 	route := catalog.Route{Whole: catalog.Site{Service: q.view.Snapshot.Lookup(name.NS, name.Name).Select(tagged)}}
-	if p.w.Failover && q.failsOver() {
+	if p.w.followsFailover() && q.failsOver() {
 		route = q.view.Route(name, tagged, func(i *catalog.InstanceView) bool { return q.wants(instanceOf(q.view, i).Status) })
 	}
 	site, view, list := route.Whole, q.view.Of(route.Whole), []instance{}

@@ -70,7 +70,6 @@ func TestAPartialCatalogRendersLikeTheModel(t *testing.T) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			inBubble(t, c.contents, func(whole *rig) {
 				whole.link()
-				whole.file.Failover = true
 				whole.start()
 				part, _ := whole.startPartial()
 				rng := rand.New(rand.NewPCG(uint64(i), 39))

@@ -1,0 +1,123 @@
+package e2e
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/testutil/poll"
+	"github.com/musterhq/muster/internal/testutil/prereq"
+)
+
+// A situation is the state of one service, and what a lookup of it must return.
+type situation struct {
+	// name is also the service's name.
+	name string
+	// instances are separated by semicolons. Each is a letter, followed by any of priority=N, weight=N,
+	// tag=TAG, status=STATUS, ports=NAME:PORT[/udp],… and dc=eu. The default port is http:8080.
+	instances string
+	// ctl holds commands, separated by semicolons, in which $S is the service's name.
+	ctl string
+	// prepare runs after ctl, for what the other fields cannot express.
+	prepare func(s *lookupSite, service string)
+	// tag is the lookup's filter. The Python and Node clients have none, so they are not asked.
+	tag string
+	// want lists the instances, as "a b:9100". The port 8080 is left out.
+	want string
+	// fallback, if set, is where the balancer goes when the wanted instances refuse connections.
+	fallback string
+}
+
+var situations = []situation{
+	{name: "equals", instances: "a; b", want: "a b"},
+	{name: "one-fails", instances: "a status=CRITICAL; b", want: "b"},
+	{name: "all-fail", instances: "a status=CRITICAL", want: ""},
+
+	{name: "standby", instances: "a priority=20; b", want: "b", fallback: "a"},
+	{name: "three-priorities", instances: "a status=CRITICAL; b priority=20; c priority=30", want: "b", fallback: "c"},
+	{name: "one-primary-fails", instances: "a status=CRITICAL; b; c priority=20", want: "b", fallback: "c"},
+	{name: "drained-primary", instances: "a; b priority=20", ctl: "service drain $S/a", want: "b"},
+	{name: "tagged-standby", instances: "a; b priority=20 tag=x; c priority=30 tag=x", tag: "x", want: "b"},
+	{name: "best-only", instances: "a; b priority=20", ctl: "service set $S --best-priority-only", want: "a"},
+	{
+		name: "protected-primary", instances: "a status=CRITICAL; b priority=20",
+		ctl: "service set $S --protect-threshold 0.5", want: "b",
+	},
+
+	{name: "no-policy", instances: "a status=CRITICAL; b dc=eu", want: ""},
+	{name: "stays-local", instances: "a; b dc=eu", ctl: failOverToEU, want: "a"},
+	{name: "fails-over", instances: "a status=CRITICAL; b dc=eu", ctl: failOverToEU, want: "b"},
+	{name: "tag-fails-over", instances: "a; b dc=eu tag=x; c dc=eu", ctl: failOverToEU, tag: "x", want: "b"},
+	{name: "local-standby", instances: "a status=CRITICAL; b priority=20; c dc=eu", ctl: failOverToEU, want: "b"},
+	{name: "remote-standby", instances: "a dc=eu priority=20; b dc=eu", ctl: failOverToEU, want: "b", fallback: "a"},
+}
+
+const failOverToEU = "service set $S --failover eu"
+
+// TestAllLookupsChooseAlike puts each situation to every kind of client, with default settings. They
+// differ only in that the balancer also sees standbys, and Consul's API fails over only on request.
+func TestAllLookupsChooseAlike(t *testing.T) {
+	t.Parallel()
+	prereq.Programs(t, "python3", "node")
+	site := newLookupSite(t, situations)
+
+	// The readers share one deadline, so that many wrong answers take no longer than one.
+	deadline := time.Now().Add(waitTimeout)
+	for _, r := range site.readers() {
+		for _, c := range situations {
+			want, applies := r.expect(c)
+			if !applies {
+				continue
+			}
+			err := poll.Every(max(time.Until(deadline), time.Second), 50*time.Millisecond, func() error {
+				addresses, err := r.lookUp(c)
+				if err != nil {
+					return err
+				}
+				return compareInstances(addresses, want)
+			})
+			if err != nil {
+				t.Errorf("%s, %s: %v", c.name, r.name, err)
+			}
+		}
+	}
+}
+
+// A lookupReader is one way to look a service up.
+type lookupReader struct {
+	name string
+	// lookUp returns addresses, as HOST or HOST:PORT.
+	lookUp func(situation) ([]string, error)
+	expect func(situation) (want string, applies bool)
+}
+
+// readers returns the clients in the order of asking. Python and Node are asked once, so they follow
+// the others. The last reader makes the balancer avoid instances.
+func (s *lookupSite) readers() []lookupReader {
+	alike := func(c situation) (string, bool) { return c.want, true }
+	untagged := func(c situation) (string, bool) { return c.want, c.tag == "" }
+	withoutPorts := func(c situation) (string, bool) { return portSuffix.ReplaceAllString(c.want, ""), true }
+	localOnly := func(c situation) (string, bool) {
+		isRemote := func(want string) bool { return s.remote[c.name+"/"+want[:1]] }
+		return strings.Join(slices.DeleteFunc(strings.Fields(c.want), isRemote), " "), true
+	}
+	fallback := func(c situation) (string, bool) { return c.fallback, c.fallback != "" }
+
+	return []lookupReader{
+		{"the member's A records", addressRecordsAt(s.us.DNS), withoutPorts},
+		{"the member's SRV records", srvRecordsAt(s.us.DNS), alike},
+		{"the member's HTTP API", s.httpLookupAt(s.us.Client), withoutPorts},
+		{"the agent's A records", addressRecordsAt(s.agent.dns), withoutPorts},
+		{"the agent's SRV records", srvRecordsAt(s.agent.dns), alike},
+		{"the agent's HTTP API", s.httpLookupAt(s.agent.http), withoutPorts},
+		{"Consul's API with ?failover", s.consulLookup("&failover"), alike},
+		{"Consul's API", s.consulLookup(""), localOnly},
+		{"a template", s.readTemplate, alike},
+		{"balance.Lookup", s.goLookup, alike},
+		{"the balancer", func(c situation) ([]string, error) { return s.balance(c, "") }, alike},
+		{"Python", s.scriptLookup("python3", "-B", "-c", pythonLookups), untagged},
+		{"Node", s.scriptLookup("node", "--input-type=module", "-e", nodeLookups), untagged},
+		{"the balancer's fallback", func(c situation) ([]string, error) { return s.balance(c, c.want) }, fallback},
+	}
+}

@@ -30,7 +30,6 @@ show -w json' shows the policy.` + skipHelp + ` A new --reason counts as one.`,
 		Example: `  muster ctl service set web --dns-ttl 30 --lb least --protect-threshold 0.01 \
     --reason "checks flap"
   muster ctl service set web --failover eu,ap --failover-below 0.3
-  muster ctl service set db --best-priority-only
   muster ctl service set pay --min-healthy 2
   muster ctl service set mail --external-name smtp.example.org
   muster ctl service set db.prod --alias db,postgres --max-addresses 1 --wait`,
@@ -40,7 +39,7 @@ show -w json' shows the policy.` + skipHelp + ` A new --reason counts as one.`,
 	fs.Uint32Var(&s.MaxAnswers, "max-answers", 0, "maximum number of address, SRV or PTR records in a DNS answer (0: the server's default)")
 	fs.Uint32Var(&s.MaxAddresses, "max-addresses", 0, "maximum number of A or AAAA records in a DNS answer; 1 makes glibc's clients follow priorities and weights (0: as --max-answers)")
 	fs.BoolVar(&s.BestPriorityOnly, "best-priority-only", false,
-		"keep standbys out of all lookups while an instance with a lower priority number can take traffic")
+		"keep the Go balancer from trying a standby when it cannot reach a primary that is still listed")
 	fs.Float64Var(&s.ProtectThreshold, "protect-threshold", 0, "send traffic to unhealthy instances too when the fraction of healthy instances is at or below this value, from 0 to 1 (0: never)")
 	fs.StringSliceVar(&s.Failover, "failover", nil, "linked data centres to fail over to, in order of preference, when too few local instances are healthy")
 	fs.Float64Var(&s.FailoverBelow, "failover-below", 0, "fail over when the fraction of healthy instances is below this value, from 0 to 1 (0: only when no instance is healthy)")

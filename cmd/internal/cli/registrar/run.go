@@ -125,7 +125,7 @@ of 'muster registrar --config' instead, and give its check 'hide_body: false'.`,
 	fs.StringArrayVar(&f.meta, "meta", nil, "metadata as key=value; may be repeated")
 	fs.Uint32Var(&f.weight, "weight", 0, "load-balancing weight (default 100)")
 	fs.Uint32Var(&f.priority, "priority", 0,
-		"priority; a higher value makes a standby, which 'ctl service set --best-priority-only' hides (default 10)")
+		"priority; a higher value makes a standby, which gets traffic only when the others cannot (default 10)")
 	fs.StringArrayVar(&f.checks, "check", nil, "health check: http:/path, tcp or ttl:10s; may be repeated")
 	fs.DurationVar(&f.interval, "check-interval", 0, "time between health checks (default 10s)")
 	fs.DurationVar(&f.checkTimeout, "check-timeout", 0, "timeout of one health check (default 5s, at most the interval)")

@@ -34,7 +34,7 @@ func (p *pass) key(name string) (string, error) {
 	if len(kvs) == 0 {
 		return "", unknownError(fmt.Sprintf("key %q does not exist: create it, or use keyOrDefault", name))
 	}
-	return string(kvs[0].Value), nil
+	return p.required(name, kvs[0].Value), nil
 }
 
 func (p *pass) keyExists(name string) (bool, error) {

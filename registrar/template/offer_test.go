@@ -84,7 +84,7 @@ func TestRenderingCheckAndCommandJudgeAnOffer(t *testing.T) {
 	for _, c := range []struct{ value, failure, file, loads string }{
 		{"new", "", "new", "old new"},
 		{"old ", "", "old", "old"},
-		{"", "", "", "old"},
+		{"", "would blank the output file", "old", "old"},
 		{"x", "parseInt", "old", "old"},
 		{"y", `"none" does not exist`, "old", "old"},
 		{"invalid", "was not installed: sh: exit status 1: [value]", "old", "old"},

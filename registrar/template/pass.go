@@ -40,6 +40,8 @@ type pass struct {
 	kept       []string
 	stale      []string
 
+	// emptyKeys holds the required keys that have a blank value.
+	emptyKeys []string
 	// followed is set once a query for services has been answered from a usable registry.
 	followed bool
 	// missing is the error of a query that has neither a current nor an earlier result.

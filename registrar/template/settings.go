@@ -35,10 +35,10 @@ func (p *pass) config(key string) (string, error) {
 
 	if t := p.w.settings.trial; t != nil && t.key == key {
 		p.settings[key], p.keys[redactOnly] = t.offer.Revision, []sdk.KV{{Value: t.offer.Data}}
-		return string(t.offer.Data), nil
+		return p.required(key, t.offer.Data), nil
 	}
 	p.settings[key] = kvs[0].ModRevision
-	return string(kvs[0].Value), nil
+	return p.required(key, kvs[0].Value), nil
 }
 
 // settings holds a file's part in the rollouts of its keys. A worker passes it on to its successor,

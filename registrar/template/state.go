@@ -51,6 +51,8 @@ type record struct {
 	// Remote holds the query results from other data centres that were used to render the file. It
 	// is keyed by query.
 	Remote map[string]json.RawMessage `json:"remote,omitempty"`
+	// EmptyKeys holds the required keys that were blank in the last rendering that had content.
+	EmptyKeys []string `json:"empty_keys,omitempty"`
 	// LostOwner is set while the file has an owner or group that locks out its former reader.
 	LostOwner *ownerChange `json:"lost_owner,omitempty"`
 	// Committed is set only while the file may hold an offer, because it can contain secrets.

@@ -47,6 +47,9 @@ func (w *worker) renderKnown(ctx context.Context, snap *catalog.Snapshot) (p *pa
 		if !p.incomplete {
 			// A template that failed may not have reached all of its queries.
 			w.pin(p.topics, err == nil)
+			if err == nil {
+				err = p.refuseBlank(out)
+			}
 			return p, out, err
 		}
 		maps.Copy(wanted, p.topics)

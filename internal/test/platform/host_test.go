@@ -111,9 +111,6 @@ func (h *host) configure(as *host) {
 	var templates []map[string]any
 	for _, q := range queries {
 		t := map[string]any{"contents": q.template(), "dest": h.rendered(q), "on_empty": "render"}
-		if q.failover {
-			t["failover"] = true
-		}
 		templates = append(templates, t)
 	}
 	config["templates"] = templates

@@ -81,6 +81,7 @@ type agent struct {
 	logged    map[registry.Ref]string // conflicts that were already logged
 	adopted   map[registry.Ref]bool
 	trackers  map[registry.Ref]*healthTracker
+	typos     typos
 	healthDue time.Time // when a postponed write, usually of health, is due
 
 	failures    int
@@ -195,6 +196,9 @@ func (a *agent) step(
 	next = minTime(a.resyncAt, a.renewAt)
 	if !a.healthDue.IsZero() {
 		next = minTime(a.healthDue, next)
+	}
+	for _, r := range a.typos.records {
+		next = minTime(r.rereadAt, next)
 	}
 	for _, r := range a.rejected {
 		next = minTime(now().Add(max(r.retryAt.Sub(now()), minBackoff)), next)

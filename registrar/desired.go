@@ -52,12 +52,15 @@ func (w desiredRecord) same(other desiredRecord) bool {
 	return bytes.Equal(w.instance.Encode(), other.instance.Encode()) && sameVerdict(w.health, other.health)
 }
 
-// sameVerdict reports whether a and b have the same statuses, provisional failures and timing.
+// sameVerdict reports whether a and b have the same statuses, kinds of failures, timing and
+// fingerprints.
 func sameVerdict(a, b *registry.Health) bool {
 	if a == nil || b == nil {
 		return a == b
 	}
-	return a.SameStatus(b) && slices.Equal(a.Provisional, b.Provisional) && maps.Equal(a.FailSeconds, b.FailSeconds)
+	return a.SameStatus(b) && slices.Equal(a.Provisional, b.Provisional) &&
+		maps.Equal(a.FailSeconds, b.FailSeconds) &&
+		slices.Equal(a.Passed, b.Passed) && slices.Equal(a.Mistyped, b.Mistyped)
 }
 
 // A healthTracker records how an instance's health has changed over time. The check states do not

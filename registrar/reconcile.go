@@ -28,6 +28,9 @@ func (a *agent) reconcile(
 		desired = getDesired() // recompute, because a.read may have adopted stored instances
 		a.resyncAt = now().Add(time.Duration(float64(resyncEvery) * (0.9 + 0.2*a.random())))
 	}
+	if a.readPassed(ctx, now) {
+		desired = getDesired()
+	}
 	p := diff(desired, a.stored, a.conflicts, now())
 	a.healthDue = p.healthDue
 	a.forgetRejections(p)

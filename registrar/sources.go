@@ -320,6 +320,8 @@ func (r *Registrar) desiredRecords(draining bool) map[registry.Ref]desiredRecord
 			t.reason.short = true
 		}
 	}
+	a.typos.judge(defs, states, a.stored)
+	defs = a.typos.withoutLimits(defs)
 	a.noteLapses(defs, states)
 	a.noteCrashes(r.defining.crashes, defs, draining)
 	for ref, t := range a.trackers {
@@ -333,6 +335,7 @@ func (r *Registrar) desiredRecords(draining bool) map[registry.Ref]desiredRecord
 			t.start = h.start
 		}
 		w.instance.StartUnixMS = t.start
+		a.typos.annotate(&w, draining)
 		out[ref] = w
 	}
 	inherited := map[registry.Ref]*registry.Health{}

@@ -18,6 +18,8 @@ type evidence struct {
 	dial atomic.Pointer[dialOutcome]
 	// wrongAnswer is set if the application failed the check with a response other than "not ready".
 	wrongAnswer atomic.Bool
+	// unrecognized is set if that response was about the request; see State.Unrecognized.
+	unrecognized atomic.Bool
 }
 
 type dialOutcome struct {

@@ -91,7 +91,8 @@ func (a *attempt) evaluate(ctx context.Context, resp *http.Response) Result {
 		out += " to " + a.conceal(redact.URL(to), resp.Request.URL) + " (redirects are not followed)"
 	}
 	status, want := registry.StatusCritical, a.Options.Status
-	switch expected := len(want) == 0 && code[0] == '2' || slices.Contains(want, code) || slices.Contains(want, code[:1]+"xx"); {
+	expected := len(want) == 0 && code[0] == '2' || slices.Contains(want, code) || slices.Contains(want, code[:1]+"xx")
+	switch {
 	case expected && a.matches(body):
 		status = registry.StatusPassing
 	case expected:
@@ -103,6 +104,10 @@ func (a *attempt) evaluate(ctx context.Context, resp *http.Response) Result {
 	}
 	notReady := resp.StatusCode >= http.StatusBadGateway && resp.StatusCode <= http.StatusGatewayTimeout
 	a.evidence.wrongAnswer.Store(status == registry.StatusCritical && !notReady)
+	switch resp.StatusCode {
+	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound:
+		a.evidence.unrecognized.Store(!expected)
+	}
 	shown := redact.Text(a.conceal(string(body[:min(len(body), MaxOutput)]), resp.Request.URL))
 	return Result{Status: status, Output: Clip(a.withBody(out, shown), MaxOutput)}
 }

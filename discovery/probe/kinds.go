@@ -97,7 +97,10 @@ func (a *attempt) grpc(ctx context.Context) Result {
 	}
 	defer conn.Close()
 	resp, err := health.NewHealthClient(conn).Check(ctx, &health.HealthCheckRequest{Service: service}, grpc.MaxCallRecvMsgSize(maxResponse))
-	a.evidence.wrongAnswer.Store(status.Code(err) == codes.NotFound || status.Code(err) == codes.Unimplemented)
+	unknown := status.Code(err) == codes.NotFound || status.Code(err) == codes.Unimplemented ||
+		resp.GetStatus() == health.HealthCheckResponse_SERVICE_UNKNOWN
+	a.evidence.wrongAnswer.Store(unknown)
+	a.evidence.unrecognized.Store(unknown)
 	if last := dialErr.Load(); err != nil && last != nil && *last != nil {
 		err = *last
 	}

@@ -42,6 +42,7 @@ func (r *Runner) poll(ctx context.Context, run *activeCheck) {
 			run.backoff = confirmGap
 		}
 		extra := time.Now().Before(next)
+		wasUnrecognized := run.unrecognized
 		res, dial, wrongAnswer := r.probe(ctx, run)
 		if ctx.Err() != nil {
 			return // the check was stopped, so the result is meaningless
@@ -51,7 +52,8 @@ func (r *Runner) poll(ctx context.Context, run *activeCheck) {
 		}
 		wasCrashed := run.crashed()
 		run.noteRefusal(res, dial.refused)
-		if track := !extra || decisive || run.tracksExtra(res); track || wasCrashed || run.crashed() {
+		track := !extra || decisive || run.tracksExtra(res)
+		if track || wasCrashed || run.crashed() || run.unrecognized != wasUnrecognized {
 			r.observe(run, res, track, dial.refused)
 		}
 		switch {
@@ -88,6 +90,7 @@ func (r *Runner) probe(ctx context.Context, run *activeCheck) (res Result, dial 
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, evidenceKey{}, &e), run.check.Timeout)
 	defer cancel()
 	res = r.cfg.Probe(fairshare.WithUser(ctx, func(context.Context) string { return owner }), run.check)
+	run.unrecognized = e.unrecognized.Load()
 	deadline, _ := ctx.Deadline()
 	switch {
 	case res.Undecided:

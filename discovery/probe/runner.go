@@ -60,6 +60,9 @@ type State struct {
 	// Refused is set if the last result is a failure because nothing listened at the check's
 	// address.
 	Refused bool
+	// Unrecognized is set if the last result is a failure that may say nothing about the
+	// application's health: HTTP's 401, 403 or 404, or an unknown gRPC service.
+	Unrecognized bool
 	// Output is the output of the last result.
 	Output string
 	// Last is the last raw result, or StatusUnknown if there is none yet. At is its time.
@@ -87,7 +90,8 @@ type Config struct {
 	Owner func(Key) string
 	// OnChange is called when a check's status, State.Provisional or State.TimedOut changes, or when
 	// State.Decided becomes true. Until the check's first good result, OnChange is also called when
-	// State.Output or State.Stuck changes. This lets users see why an instance is still starting.
+	// State.Output, State.Stuck or State.Unrecognized changes. This lets users see why an instance
+	// is still starting.
 	OnChange func(Key, State)
 	// OnOutput is called when the output of a check that is not passing changes, and OnChange is
 	// not called. The same restrictions apply to it as to OnChange.
@@ -149,6 +153,8 @@ type activeCheck struct {
 	refusals int
 	// timedOut is set if a probe has timed out since the last good result, and that may move traffic.
 	timedOut bool
+	// unrecognized is State.Unrecognized for the last probe.
+	unrecognized bool
 	// failedAt is the time of the last failure that the Tracker got, possibly in an earlier process.
 	failedAt time.Time
 
@@ -344,8 +350,8 @@ func (r *Runner) observe(run *activeCheck, res Result, track, refused bool) {
 	s.Decided = s.Decided || decided
 	hadTimedOut := s.TimedOut
 	s.TimedOut = run.timedOut && (status.Serving() || !s.Decided)
-	wasStuck := s.Stuck
-	s.Stuck = run.stuck(now)
+	wasStuck, wasUnrecognized := s.Stuck, s.Unrecognized
+	s.Stuck, s.Unrecognized = run.stuck(now), run.unrecognized
 	confirmed := wasProvisional && !s.Provisional && !changed
 	if changed || confirmed && s.Served {
 		s.Status, s.Since = status, now
@@ -358,7 +364,7 @@ func (r *Runner) observe(run *activeCheck, res Result, track, refused bool) {
 		output := Clip(checkreason.Shorten(state.Output), registry.MaxReason)
 		r.cfg.Logger.Info("check changed", "check", run.key.String(), "status", state.Status.String(), "output", output)
 	}
-	startChanged := !state.Served && (outputChanged || state.Stuck != wasStuck)
+	startChanged := !state.Served && (outputChanged || state.Stuck != wasStuck || state.Unrecognized != wasUnrecognized)
 	if r.cfg.OnChange != nil && (changed || confirmed || decided || startChanged || state.TimedOut != hadTimedOut) {
 		r.cfg.OnChange(run.key, state)
 	} else if r.cfg.OnOutput != nil && outputChanged && state.Status != registry.StatusPassing {

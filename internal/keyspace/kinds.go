@@ -13,6 +13,7 @@ const (
 	Suspects      = Registry + "suspect/"
 	Kept          = Registry + "kept/"
 	Drains        = Registry + "drain/"
+	Passed        = Registry + "passed/"
 	Services      = Registry + "svc/"
 	Overrides     = Registry + "ovr/"
 	NodeOverrides = Registry + "ovr-node/"
@@ -143,6 +144,11 @@ var Kinds = [...]Kind{
 	{
 		Prefix: Drains, Path: "NS/SERVICE", Writer: "the leader",
 		Contents: "The drained instances of a service that has a minimum or a failover list.",
+		Host:     HostNever,
+	},
+	{
+		Prefix: Passed, Path: "NS/SERVICE", Writer: "the leader",
+		Contents: "The fingerprints of the checks with which a service last passed.",
 		Host:     HostNever,
 	},
 	{

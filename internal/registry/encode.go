@@ -248,6 +248,8 @@ func (h *Health) Encode() []byte {
 		}
 		e.close("")
 	}
+	e.texts("passed", h.Passed)
+	e.texts("mistyped", h.Mistyped)
 	e.close(h.unknown)
 	return e.b
 }

@@ -430,6 +430,10 @@ func (h *Health) decodeMember(key, val string) (err error) {
 		h.Reports, err = parseStringMap(val)
 	case "provisional":
 		h.Provisional, err = parseStrings(val)
+	case "passed":
+		h.Passed, err = parseStrings(val)
+	case "mistyped":
+		h.Mistyped, err = parseStrings(val)
 	case "fail_seconds":
 		h.FailSeconds = map[string]uint32{}
 		err = eachMember(val, func(id, v string) (err error) {

@@ -92,6 +92,12 @@ type Health struct {
 	// FailSeconds holds, by check ID, how long a probing check may need to fail: its interval times its
 	// fall, plus its timeout. It omits the checks that are no slower than a default one.
 	FailSeconds map[string]uint32
+	// Passed holds, in order, the fingerprints of the checks with which the instance last passed.
+	// See [Check.Fingerprint].
+	Passed []string
+	// Mistyped lists, in order, the IDs of the critical checks whose requests the application does
+	// not recognize, and with which the service did not last pass.
+	Mistyped []string
 
 	unknown string
 }
@@ -115,12 +121,18 @@ func (h *Health) SameStatus(o *Health) bool {
 
 // FailsProvisionally reports whether h, which may be nil, has critical checks, and all of their
 // failures are provisional.
-func (h *Health) FailsProvisionally() bool {
-	if h == nil || h.Status.Serving() || len(h.Provisional) == 0 {
+func (h *Health) FailsProvisionally() bool { return h != nil && h.failsOnly(h.Provisional) }
+
+// FailsByMistake reports whether h, which may be nil, has critical checks, and all of them are
+// mistyped.
+func (h *Health) FailsByMistake() bool { return h != nil && h.failsOnly(h.Mistyped) }
+
+func (h *Health) failsOnly(checks []string) bool {
+	if h.Status.Serving() || len(checks) == 0 {
 		return false
 	}
 	for id, status := range h.Checks {
-		if !status.Serving() && !slices.Contains(h.Provisional, id) {
+		if !status.Serving() && !slices.Contains(checks, id) {
 			return false
 		}
 	}

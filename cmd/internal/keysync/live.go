@@ -19,12 +19,12 @@ var (
 	// programRecord matches the records that agents, links, backup runners and the leader write.
 	programRecord = prefixes{
 		keyspace.Hosts, keyspace.Vanished, keyspace.Links, keyspace.Backups, keyspace.Addresses,
-		keyspace.Drains,
+		keyspace.Drains, keyspace.Passed,
 	}
 	// clusterRecord matches the records that describe one cluster, and mean nothing in another.
 	clusterRecord = prefixes{
 		keyspace.Hosts, keyspace.Vanished, keyspace.Links, keyspace.Backups, keyspace.Replicas, keyspace.DataCentre,
-		keyspace.Suspects, keyspace.Kept, keyspace.Drains, configrecord.Root,
+		keyspace.Suspects, keyspace.Kept, keyspace.Drains, keyspace.Passed, configrecord.Root,
 	}
 
 	// participant matches what follows NAME/ in the key of a recipe's client: LEASE-NONCE.

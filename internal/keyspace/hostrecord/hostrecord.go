@@ -194,9 +194,18 @@ type Drain struct {
 	Instances map[string]string `json:"instances,omitempty"`
 }
 
+// Passed records the checks with which a service last passed. Registrars read it to tell a mistyped
+// check from one that an application fails on purpose.
+type Passed struct {
+	// Checks holds the checks' fingerprints, in order.
+	Checks []string `json:"checks"`
+	// Unused is when the leader noted that the service has no instances, or zero if it has some.
+	Unused time.Time `json:"unused,omitzero"`
+}
+
 // A Record is one of the stored types.
 type Record interface {
-	Address | Host | Vanished | Drain
+	Address | Host | Vanished | Drain | Passed
 }
 
 // Encode returns the stored form of r.

@@ -13,6 +13,7 @@
 //     a healthy instance as having an outage (outages.go). The record says whether its instances
 //     were all still starting (starting.go).
 //   - The drained instances of a service that has a minimum are recorded (drains.go).
+//   - The checks with which a service last passed are recorded (passed.go).
 //   - A lost host's record notes the services for which it was replaced, or that were forgotten
 //     (recoveries.go).
 //   - Those records are deleted when they are too old or too many (state.go).

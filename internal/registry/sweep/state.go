@@ -28,6 +28,7 @@ type state struct {
 	hosts     hostRecords
 	services  serviceRecords
 	outages   outageRecords
+	passed    passedRecords
 	departed  departures
 	evictions evictions
 	excuses   excuses
@@ -111,7 +112,7 @@ func (s *state) follow(v *machine.View, writeAt writeLookup, now time.Time) {
 			s.followInstance(v, e, writeAt, now)
 		case hasPrefix(key, keyspace.Kept):
 			s.instancesRev = max(s.instancesRev, e.Rev)
-		case hasPrefix(key, hostrecord.DrainPrefix):
+		case hasPrefix(key, hostrecord.DrainPrefix), hasPrefix(key, keyspace.Passed):
 		case slices.ContainsFunc(sweptPrefixes, func(prefix string) bool { return hasPrefix(key, prefix) }):
 			s.changed = true
 			s.reload(v, string(key), now)

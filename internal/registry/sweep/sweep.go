@@ -131,6 +131,7 @@ func (s *Sweeper) Round(ctx context.Context, now time.Time) {
 
 	var outages plan // a transaction cannot hold two changes of one key
 	s.state.planOutages(&outages, v, registry, s.journal, now)
+	s.state.passed.plan(&outages, v, registry, now)
 	s.write(ctx, v, &outages, now)
 }
 

@@ -20,7 +20,7 @@ import (
 // sweptPrefixes lists the only prefixes under which a keyChange may write.
 var sweptPrefixes = []string{
 	hostrecord.HostPrefix, hostrecord.AddressPrefix, hostrecord.VanishedPrefix, registry.SuspectMark, keyspace.Kept,
-	hostrecord.DrainPrefix,
+	hostrecord.DrainPrefix, keyspace.Passed,
 }
 
 const (
@@ -41,6 +41,7 @@ const (
 	addressPuts
 	keptPuts
 	drainPuts
+	passedPuts
 	changeKinds
 )
 

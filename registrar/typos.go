@@ -38,6 +38,8 @@ type typoState struct {
 	mistyped []string
 	// excused is set if only mistyped checks made the instance fail in the last round.
 	excused bool
+	// inMaintenance is set if the instance's definition drains it.
+	inMaintenance bool
 }
 
 type passedRecord struct {
@@ -67,6 +69,7 @@ func (t *typos) judge(
 			continue
 		}
 
+		s.inMaintenance = d.instance.State == registry.StateDraining
 		s.notePassing(&d, states)
 		s.judge(&d, states, func() []string {
 			service := registry.Ref{NS: ref.NS, Svc: ref.Svc}
@@ -133,7 +136,7 @@ func (t *typos) annotate(w *desiredRecord, draining bool) {
 	}
 	w.health.Passed = s.passed
 	// A starting instance keeps its state during a drain, so readers would not see the drain.
-	if !draining {
+	if !draining && !s.inMaintenance {
 		for _, id := range s.mistyped {
 			if !w.health.Checks[id].Serving() {
 				w.health.Mistyped = append(w.health.Mistyped, id)

@@ -325,7 +325,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ or $labels.exported_service $labels.service "A service" }} has no healthy instance in {{ $labels.job }}'
-          description: "Run muster ctl doctor to see the causes and the fixes."
+          description: >-
+            {{ range printf "max by (check) (muster_service_check_mistyped{job=%q,namespace=%q,service=%q,exported_namespace=%q,exported_service=%q})"
+            $labels.job $labels.namespace $labels.service $labels.exported_namespace $labels.exported_service | query | sortByLabel "check" -}}
+            Its check {{ .Labels.check }} seems to be mistyped. {{ end -}}
+            Run muster ctl doctor to see the causes and the fixes.
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterservicedown
       - alert: MusterServiceUnstable
         # Three changes mean a second outage. Five minutes have 60 steps; an average would cover only

@@ -481,6 +481,22 @@ tests:
         exp_samples:
           - {labels: '{alertname="MusterServiceDown",service="pay",team="shop"}', value: 1}
           - {labels: '{alertname="MusterServiceDown",service="cart",team="shop"}', value: 1}
+  - name: MusterServiceDown names a mistyped check
+    interval: 15s
+    input_series:
+      - {series: 'etcd_server_has_leader{job="muster",instance="m1"}', values: 1x20}
+      - {series: 'muster_service_down{job="muster",instance="m1",namespace="default",service="pay"}', values: 1x20}
+      - {series: 'muster_service_check_mistyped{job="muster",instance="m1",namespace="default",service="pay",check="ready"}', values: 1x20}
+      - {series: 'muster_service_check_mistyped{job="muster",instance="m1",namespace="default",service="cart",check="http"}', values: 1x20}
+    alert_rule_test:
+      - alertname: MusterServiceDown
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: muster, namespace: default, service: pay, severity: critical}
+            exp_annotations:
+              summary: pay has no healthy instance in muster
+              description: Its check ready seems to be mistyped. Run muster ctl doctor to see the causes and the fixes.
+              runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterservicedown
   - name: MusterServiceUnstable
     interval: 15s
     input_series:

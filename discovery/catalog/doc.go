@@ -29,6 +29,9 @@
 // A suspect whose check has timed out may hang, so it does not prevent rule 3. If it accepts
 // connections, though, silent suspects that fail their probes stay out.
 //
+// A service is protected under its protect threshold, or if only instances with mistyped checks are
+// left. Without a threshold, the protection covers only those.
+//
 // Critical instances get traffic while the service is protected, and while their failure is
 // provisional and would move the traffic to a standby. Of the priorities that then have instances,
 // only the best gets traffic. The balancer also sees the others: see [ServiceView.WithStandbys].

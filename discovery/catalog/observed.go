@@ -20,6 +20,8 @@ type Observation struct {
 	// those whose failures are provisional.
 	Checks      map[string]registry.Status
 	Provisional []string
+	// Genuine lists the checks whose last result is a failure that no mistyped check explains.
+	Genuine []string
 	// Decided is set if Checks is complete. Crashed is set if nothing listens at an endpoint.
 	Decided, Crashed bool
 }
@@ -191,7 +193,8 @@ func (o *Observation) amendHealth(stored *registry.Health, lenient bool) *regist
 		maps.Copy(h.Checks, stored.Checks)
 	}
 	maps.Copy(h.Checks, o.Checks)
-	h.Reason = ""
+	isGenuine := func(id string) bool { return slices.Contains(o.Genuine, id) }
+	h.Reason, h.Mistyped = "", slices.DeleteFunc(slices.Clone(stored.Mistyped), isGenuine)
 	for _, id := range slices.Sorted(maps.Keys(h.Checks)) {
 		status, observed := o.Checks[id]
 		if observed && status != registry.StatusPassing && h.Reason == "" {
@@ -205,7 +208,8 @@ func (o *Observation) amendHealth(stored *registry.Health, lenient bool) *regist
 		}
 		h.Status = registry.Worst(h.Status, h.Checks[id])
 	}
-	if len(o.Checks) == 0 || (h.SameStatus(stored) && slices.Equal(h.Provisional, stored.Provisional)) {
+	sameKinds := slices.Equal(h.Provisional, stored.Provisional) && slices.Equal(h.Mistyped, stored.Mistyped)
+	if len(o.Checks) == 0 || (h.SameStatus(stored) && sameKinds) {
 		return stored
 	}
 	return &h

@@ -29,7 +29,8 @@ func (c Change) OutputOnly(n ServiceName) bool {
 		if x.Health == nil || y.Health == nil || y.Status == registry.StatusStarting {
 			return false
 		}
-		if !slices.Equal(x.Health.Provisional, y.Health.Provisional) {
+		if !slices.Equal(x.Health.Provisional, y.Health.Provisional) ||
+			!slices.Equal(x.Health.Mistyped, y.Health.Mistyped) {
 			return false
 		}
 		newOutput = newOutput || x.Health.Reason != y.Health.Reason || !maps.Equal(x.Health.Reports, y.Health.Reports)

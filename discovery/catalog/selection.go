@@ -112,7 +112,7 @@ func (s *ServiceView) with(serves func(*InstanceView) bool) *ServiceView {
 func (s *ServiceView) selectAll(replaced func(*InstanceView)) {
 	s.Protected = false
 	chosen := s.choose(everyInstance)
-	if chosen.needsProtection() {
+	if chosen.needsProtection() || chosen.needsMistyped() {
 		s.Protected = true
 		chosen = s.choose(everyInstance)
 	}
@@ -195,9 +195,9 @@ func (c *selection) bestOf(condition func(*InstanceView) bool) uint32 {
 	return best
 }
 
-// hasUsableStatus reports whether the instance is healthy, or critical in a protected service.
+// hasUsableStatus reports whether the instance is healthy, or tolerated by a protected service.
 func (c *selection) hasUsableStatus(i *InstanceView) bool {
-	return i.Status.Serving() || (i.Status == registry.StatusCritical && c.service.Protected && !i.Instance.Worker)
+	return i.Status.Serving() || c.service.isTolerated(i)
 }
 
 func (c *selection) isEligible(i *InstanceView) bool { return c.hasUsableStatus(i) && c.matches(i) }

@@ -160,7 +160,7 @@ type Summary struct {
 	Passing      int    `json:"passing" doc:"The number of instances with the status PASSING."`
 	Warning      int    `json:"warning" doc:"The number of instances with the status WARNING."`
 	Critical     int    `json:"critical" doc:"The number of instances with the status CRITICAL, even if they get traffic."`
-	Protected    bool   `json:"protected" doc:"Whether the service's protection threshold keeps critical instances in traffic."`
+	Protected    bool   `json:"protected" doc:"Whether failing instances stay in traffic, for lack of others."`
 	OriginalName string `json:"original_name,omitempty" doc:"The service name that the user specified, if that name is not a DNS label."`
 }
 

@@ -52,6 +52,9 @@ func observe(s *registrar.Service, nodeChecks []registrar.NodeCheck) catalog.Obs
 			return
 		}
 		o.Checks[id] = state.Status
+		if !state.Last.Serving() && !state.Unrecognized {
+			o.Genuine = append(o.Genuine, id)
+		}
 		if state.Provisional || (state.TimedOut && state.Status.Serving()) {
 			o.Provisional = append(o.Provisional, id)
 		}

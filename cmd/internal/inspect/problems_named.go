@@ -49,7 +49,13 @@ func (a *API) namedMetrics(ctx context.Context) []*dto.MetricFamily {
 	instances := ops.NewGauges("muster_service_instances",
 		"Instances of a service that the scraper may read, by state: healthy, silent, failing or withdrawn.",
 		"namespace", "service", "state", "team")
+	mistyped := ops.NewGauges("muster_service_check_mistyped",
+		"1 for each check that seems to be mistyped, of a service that the scraper may read.",
+		"namespace", "service", "check")
 	for _, s := range services {
+		for _, check := range s.Mistyped {
+			mistyped.Add(1, s.NS, s.Name, check)
+		}
 		value := 0
 		if s.Down {
 			value = 1
@@ -59,6 +65,7 @@ func (a *API) namedMetrics(ctx context.Context) []*dto.MetricFamily {
 			instances.Add(s.Count.Sum(state.conditions...), s.NS, s.Name, state.label, s.Team)
 		}
 	}
-	all := append([]*dto.MetricFamily{problems.Family, down.Family, instances.Family}, a.recipeMetrics(r)...)
+	all := []*dto.MetricFamily{problems.Family, down.Family, instances.Family, mistyped.Family}
+	all = append(all, a.recipeMetrics(r)...)
 	return slices.DeleteFunc(all, func(f *dto.MetricFamily) bool { return len(f.GetMetric()) == 0 })
 }

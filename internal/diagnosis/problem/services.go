@@ -162,12 +162,19 @@ func (e *evaluation) lastChange(c *census) (last Start) {
 }
 
 func (e *evaluation) describeDown(name string, c *census) Problem {
-	kind := "problem.service_down"
-	if c.Protected && c.sees.health {
+	kind, args := "problem.service_down", []any{"service", name, "instances", c.total()}
+	checks := c.MistypedChecks()
+	mistyped := c.Protected && c.sees.health && len(checks) > 0
+	if mistyped {
+		kind, args = "problem.service_down_mistyped", append(args, "checks", strings.Join(checks, ", "))
+	} else if c.Protected && c.sees.health {
 		kind = "problem.service_down_protected"
 	}
-	p := Problem{Service: name, Start: e.lastLoss(c), Problem: e.outage(c.ServiceView, kind, "service", name, "instances", c.total())}
+	p := Problem{Service: name, Start: e.lastLoss(c), Problem: e.outage(c.ServiceView, kind, args...)}
 	e.addCause(&p, c)
+	if mistyped {
+		p.Remedy = phrase.New("remedy.service_mistyped", "service", name)
+	}
 	if c.count[withdrawn] == c.total() && e.inOutage(c.name()) {
 		i := &e.latest(c, withdrawn).Instance
 		p.Remedy = phrase.New(p.Remedy.Kind+"_outage", "service", name, "instance", i.ID, "node", i.Node)

@@ -15,6 +15,8 @@ type ServiceStatus struct {
 	Team  string // from the policy's metadata
 	Count verdict.Count
 	Down  bool // a critical problem covers the service
+	// Mistyped holds the IDs of the checks that seem to be mistyped.
+	Mistyped []string
 }
 
 // FindWithServices is like [Find], but also returns each service that the caller may read. A vanished
@@ -32,6 +34,9 @@ func FindWithServices(s *State) (found []Finding, services []ServiceStatus) {
 		}
 		status := ServiceStatus{ServiceName: n, Count: takeCensus(v, sees).count}
 		status.Down = e.down[hostrecord.ServiceName(n.NS, n.Name)]
+		if sees.health {
+			status.Mistyped = v.MistypedChecks()
+		}
 		if team := v.Policy.Meta["team"]; team != "" && e.mayReadKey(registry.ServiceKey(n.NS, n.Name)) {
 			status.Team = quote(team)
 		}

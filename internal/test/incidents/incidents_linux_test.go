@@ -56,6 +56,8 @@ var incidents = []incident{
 	}},
 	{list: compared, name: "quorum-lost", title: "The quorum is lost", prepare: putLeaderFirst, happen: func(s *site) { killUnits(s.servers[:2]) }},
 	{list: compared, name: "servers-lost", title: "All servers are lost", happen: func(s *site) { killUnits(s.servers) }},
+	// The goal is a loss of under 3 s.
+	{list: compared, name: "wrong-check", title: "A wrong check is deployed everywhere", happen: deployWrongCheck},
 
 	{list: lossless, name: "deployment", title: "A rolling deployment with drains", happen: func(s *site) {
 		for _, h := range s.hosts {
@@ -95,7 +97,6 @@ var incidents = []incident{
 		}
 	}},
 	{list: reported, name: "most-killed", title: "Four of the six hosts die", happen: func(s *site) { killHosts(s.hosts[:4]) }},
-	{list: reported, name: "wrong-check", title: "A wrong check is deployed everywhere", happen: deployWrongCheck},
 	{
 		list: reported, name: "wrong-check-protected", musterOnly: true,
 		title:   "A wrong check is deployed everywhere, with `--protect-threshold 0.01`",

@@ -136,6 +136,10 @@ func listServices(ctx context.Context, client *sdk.Client, namespace string, wor
 	if err != nil {
 		return servicesResult{}, err
 	}
+	for line, records := range byService {
+		unset := registry.Service{NS: line.Namespace, Name: line.Name}
+		line.Protected = line.Critical > 0 && isProtected(unset, records)
+	}
 	for _, kv := range policies.KVs {
 		if kind, ref, err := registry.ParseKey(kv.Key); err == nil && kind == registry.KindService {
 			line := count(ref.NS, ref.Svc)
@@ -201,10 +205,19 @@ func readVanished(
 	return vanished, nil
 }
 
-// isProtected reports whether a service's protection threshold keeps its critical instances in
-// traffic.
+// isProtected reports whether a protection threshold or a mistyped check keeps a service's critical
+// instances in traffic.
 func isProtected(policy registry.Service, records []registry.Record) bool {
-	return policy.ProtectThreshold > 0 && catalog.FromRecords(0, records).WithPolicy(policy).Service(policy.NS, policy.Name).Protected
+	return catalog.FromRecords(0, records).WithPolicy(policy).Service(policy.NS, policy.Name).Protected
+}
+
+// protectionNote says why a service is protected. policy may be nil.
+func protectionNote(policy *registry.Service) string {
+	if policy == nil || policy.ProtectThreshold == 0 {
+		return "Note: no instance is healthy, so those whose checks seem to be mistyped stay in traffic"
+	}
+	return "Note: too few instances are healthy, so the service's protection threshold keeps the critical " +
+		"instances in traffic"
 }
 
 func serviceShowCommand(g *globals) *cobra.Command {
@@ -246,7 +259,7 @@ policy.`,
 				v.notef("Note: add --workers to see %s without a port\n", phrase.Count(r.hiddenWorkers, "instance"))
 			}
 			if r.Protected {
-				fmt.Fprintln(v.err, "Note: too few instances are healthy, so the service's protection threshold keeps the critical instances in traffic")
+				fmt.Fprintln(v.err, protectionNote(r.Policy))
 			}
 			return v.listed(r, r.emptyNote()), nil
 		}),
@@ -292,8 +305,10 @@ func showService(ctx context.Context, client *sdk.Client, namespace, name string
 		records = all
 	}
 	r.Instances, r.hiddenWorkers = newInstanceLines(records), len(all)-len(records)
+	policy.NS, policy.Name = namespace, name
+	r.Protected = isProtected(policy, records)
 	if ok {
-		r.Policy, r.Protected = &policy, isProtected(policy, records)
+		r.Policy = &policy
 	}
 	if !ok && len(records) == 0 {
 		return serviceResult{}, &failure{

@@ -86,7 +86,7 @@ func (b *builder) answerStoredInZone(zone, name string) bool {
 		return false
 	}
 	// A query for the zone apex does not return the records of subdomains. Queries for other names
-	// do.
+	// may.
 	var found []*records.Record
 	exists := true
 	if name == zone {

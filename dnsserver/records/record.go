@@ -43,7 +43,7 @@ type Record struct {
 	TTL  uint32 `json:"ttl,omitempty"`
 	// TargetStrip is the number of trailing key segments to omit when the name of an SRV or MX
 	// target is built from the key. It also shortens the record's owner name, but by one segment at
-	// most.
+	// most. The record does not answer for names above that target.
 	TargetStrip uint8 `json:"targetstrip,omitempty"`
 	// Group names the record's group. It filters answers: if the records closest to the queried
 	// name all belong to one group, the answer omits deeper records that belong to other groups.

@@ -72,25 +72,40 @@ func (t *Table) NameServers(zone string) []*Record { return scan(t.byZone, zone+
 // Lookup returns the records of a name inside a zone. The result has two parts:
 //
 //   - The records that [Set] stored for the name.
-//   - As in SkyDNS, all records without a Type whose keys are below the name's key. If there are
-//     none, the record at the name's own key is used instead. If that is missing too, the records
-//     whose owner is the name are used, so that the targets of SRV records resolve.
+//   - As in SkyDNS, all records without a Type whose keys are below the name's key, as far as their
+//     TargetStrip allows. If there are none, the record at the name's own key is used instead. If
+//     that is missing too, the records whose owner is the name are used, so that the targets of SRV
+//     records resolve.
 //
 // The boolean result can be true for a name without records, if there are names below it.
 func (t *Table) Lookup(name string) (found []*Record, exists bool) {
-	below := scan(t.byKey, dnsname.RecordKey(name)+"/")
+	key := dnsname.RecordKey(name)
+	below := scan(t.byKey, key+"/")
 	exists = len(below) > 0
-	below = slices.DeleteFunc(below, func(r *Record) bool { return r.Type != "" })
-	if r, ok := t.byKey.Get(dnsname.RecordKey(name)); ok && len(below) == 0 {
+	below = slices.DeleteFunc(below, func(r *Record) bool {
+		depth := strings.Count(r.Key[len(key):], "/")
+		return r.Type != "" || r.hasOneName() || r.TargetStrip > 0 && depth > int(r.TargetStrip)
+	})
+	// The index of owners also has the records that the scan missed because of its limit.
+	for _, r := range t.Owned(name) {
+		if r.Type != "" {
+			found = append(found, r)
+		} else if r.hasOneName() {
+			below, exists = append(below, r), true
+		}
+	}
+	if r, ok := t.byKey.Get(key); ok && len(below) == 0 && !r.hasOneName() {
 		below, exists = []*Record{r}, true
 	}
 	if !exists {
 		below = slices.DeleteFunc(append(t.Owned(name), scan(t.byOwner, name+"\t")...), func(r *Record) bool { return r.Type != "" })
 		exists = len(below) > 0
 	}
-	found = slices.DeleteFunc(t.Owned(name), func(r *Record) bool { return r.Type == "" })
 	return append(found, filterByGroup(below)...), exists
 }
+
+// hasOneName reports whether the record answers only for its owner, like those of external-dns.
+func (r *Record) hasOneName() bool { return r.TargetStrip == 1 }
 
 // filterByGroup filters records by their Group field. It looks at the records whose keys have the
 // fewest segments. If those all have the same Group, it removes the records of other groups.

@@ -261,7 +261,7 @@ func TestTruncation(t *testing.T) {
 			WithPolicy(registry.Service{NS: "default", Name: "web", MaxAnswers: 100000})
 		udp, tcp := newTestResponder(t, sourceOf(snap), false), newTestResponder(t, sourceOf(snap), true)
 		for _, tr := range transports {
-			for qtype, all := range map[uint16]int{dns.TypeA: n, dns.TypeAAAA: n, dns.TypeSRV: 2 * n} {
+			for qtype, all := range map[uint16]int{dns.TypeA: n, dns.TypeAAAA: n, dns.TypeSRV: n} {
 				var opts []opt
 				if tr.size > 0 {
 					opts = append(opts, edns(uint16(tr.size)))

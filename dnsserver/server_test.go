@@ -29,7 +29,12 @@ func TestServerAnswersOverUDPAndTCP(t *testing.T) {
 			name    string
 			qtype   uint16
 			answers int
-		}{{web, dns.TypeA, 3}, {web, dns.TypeAAAA, 3}, {web, dns.TypeSRV, 6}, {"ns.dns.muster.internal.", dns.TypeA, 1}} {
+		}{
+			{web, dns.TypeA, 3},
+			{web, dns.TypeAAAA, 3},
+			{web, dns.TypeSRV, 3},
+			{"ns.dns.muster.internal.", dns.TypeA, 1},
+		} {
 			var m dns.Msg
 			m.SetQuestion(q.name, q.qtype).SetEdns0(1232, false)
 			if err := c.WriteMsg(&m); err != nil {
@@ -98,7 +103,7 @@ func TestTCPQueriesArePipelined(t *testing.T) {
 		if err != nil {
 			t.Fatalf("reply %d: %v", id, err)
 		}
-		if m.Id != uint16(id) || len(m.Answer) != 80 || m.Truncated {
+		if m.Id != uint16(id) || len(m.Answer) != 40 || m.Truncated {
 			t.Fatalf("reply %d has id %d and %d answers", id, m.Id, len(m.Answer))
 		}
 	}

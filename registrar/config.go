@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"strconv"
 	"strings"
 	"time"
 
@@ -151,39 +150,6 @@ type ServiceConfig struct {
 	// A user's alias checks see only the services that [Options.MayFollow] allows.
 	Registrant string `yaml:"-" json:",omitempty"`
 }
-
-// Port is a port number and protocol. In YAML it is a number, or a string such as "53/udp".
-type Port struct {
-	Number uint32
-	Proto  string
-}
-
-// ParsePort parses a port such as "8080" or "53/udp".
-func ParsePort(s string) (Port, error) {
-	num, proto, ok := strings.Cut(strings.ToLower(strings.TrimSpace(s)), "/")
-	n, err := strconv.ParseUint(num, 10, 16)
-	if err != nil || n == 0 || ok && proto == "" {
-		return Port{}, invalid("port %q: expected a number from 1 to 65535, or NUMBER/udp", s)
-	}
-	if !ok {
-		proto = registry.DefaultProto
-	}
-	return Port{uint32(n), proto}, nil
-}
-
-// UnmarshalYAML accepts the forms that [ParsePort] accepts.
-func (p *Port) UnmarshalYAML(unmarshal func(any) error) error {
-	var s string
-	if err := unmarshal(&s); err != nil {
-		return err
-	}
-	v, err := ParsePort(s)
-	*p = v
-	return err
-}
-
-// MarshalYAML returns the port as "NUMBER/PROTO".
-func (p Port) MarshalYAML() (any, error) { return fmt.Sprintf("%d/%s", p.Number, p.Proto), nil }
 
 // Normalize fills in the defaults, deriving the node name from the host name. It converts names to
 // lower case, because they are case-insensitive in DNS.

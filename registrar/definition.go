@@ -130,9 +130,7 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 		in.State = registry.StateDraining
 	}
 	for _, name := range s.Consul.PortOrder(slices.Collect(maps.Keys(s.Ports))) {
-		in.Endpoints = append(in.Endpoints, registry.Endpoint{
-			Name: strings.ToLower(name), Proto: s.Ports[name].Proto, Addr: addr, Port: s.Ports[name].Number,
-		})
+		in.Endpoints = append(in.Endpoints, s.Ports[name].endpoints(strings.ToLower(name), addr)...)
 	}
 	s.setConsulDetails(&in)
 	in.Normalize()

@@ -18,9 +18,10 @@
 // external names, for Consul's names of services without ports, and URLs with a port number.
 //
 // A request goes to the instance's port that is named after the URL's scheme, or else to its
-// unnamed port. If no instance has either, it goes to the instance's only port, but never to one
-// named after the other scheme. A gRPC call goes to the instance's port named grpc, or else to its
-// first TCP port. _admin._tcp.web.svc… and web?port=admin select exactly that port.
+// unnamed port. If no instance that has finished starting has either, it goes to the instance's only
+// port, but never to one named after the other scheme. A gRPC call goes to the instance's port named
+// grpc, or else to its first TCP port, where metrics and admin come last. _admin._tcp.web.svc… and
+// web?port=admin select exactly that port.
 //
 // # Choosing an instance
 //

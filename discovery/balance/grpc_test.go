@@ -16,6 +16,8 @@ func TestGRPCPrefersThePortNamedGRPC(t *testing.T) {
 		{"", "admin grpc", "grpc"},
 		{"", "grpc metrics", "grpc"},
 		{"", "api metrics", "api"},
+		{"", "api http", "api"},
+		{"", "metrics rpc", "rpc"},
 		{"", "grpc/udp rpc", "rpc"},
 		{"port=admin", "admin grpc", "admin"},
 		{"port=api", "grpc", "none"},

@@ -36,6 +36,10 @@ func (b *Balancer) parseHost(ctx context.Context, host, scheme string) (Target, 
 	}
 	if name.Alias != "" {
 		holder, ok := b.lookupAlias(ctx, name.Alias, dc)
+		if filtered, may := name.FilteredAlias(); may && !ok {
+			holder, ok = b.lookupAlias(ctx, filtered.Alias, dc)
+			t.host = strings.TrimSuffix(rest, filtered.Alias) + holder.Name + ".svc"
+		}
 		t.NS, t.Service = holder.NS, holder.Name
 		return t, ok
 	}

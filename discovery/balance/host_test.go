@@ -98,6 +98,19 @@ func TestURLsReachPortsThatAreNotNamedAfterTheScheme(t *testing.T) {
 	})
 }
 
+func TestStartingInstanceWithANewPortNameHidesNoHealthyOne(t *testing.T) {
+	expectHosts(t, []string{
+		"inst web/old 10.0.0.1:80/web", `inst web/new 10.0.0.2:80/http {"state":"STARTING"}`,
+		"inst api/exporter 10.0.0.1:90/metrics", `inst api/new 10.0.0.2:80/http {"state":"STARTING"}`,
+	}, map[string]string{"http://web.svc": "10.0.0.1:80", "http://api.svc": errNoPort.Error()})
+}
+
+func TestTagsInHostsMayHaveDots(t *testing.T) {
+	expectHosts(t, []string{
+		"inst web/a 10.0.0.1:80/http tags=v1.2", "inst web/b 10.0.0.2:80/http", `svc web {"aliases":["shop"]}`,
+	}, map[string]string{"http://v1.2.tag.web.svc": "10.0.0.1:80", "http://v1.2.tag.shop": "10.0.0.1:80"})
+}
+
 func TestCustomRecordsDoNotKeepWaitingForTheStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := partialtest.Start(t)

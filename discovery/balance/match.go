@@ -19,6 +19,8 @@ const (
 	unnamedPort portRule = iota
 	// onlyPort also allows an instance's only endpoint, unless it is named after the other scheme.
 	onlyPort
+	// onlyMainPort is like onlyPort, but allows no endpoint named metrics or admin.
+	onlyMainPort
 	// namedPort allows no other endpoint. It applies if the caller has named the port.
 	namedPort
 )
@@ -51,17 +53,25 @@ func (t Target) listener(i *catalog.InstanceView) *registry.Endpoint {
 	if t.Tag != "" && !slices.Contains(i.Instance.Tags, t.Tag) || t.host != "" && !dnsname.Parse(t.host).Matches(i) {
 		return nil
 	}
+	if t.Port == "" && t.preferredPort == "" {
+		if e := i.Instance.DefaultEndpoint("tcp"); e != nil && e.Protocol() == "tcp" {
+			return e
+		}
+		return nil
+	}
 	var substitute *registry.Endpoint
 	for k := range i.Instance.Endpoints {
 		switch e := &i.Instance.Endpoints[k]; {
-		case cmp.Or(e.Proto, registry.DefaultProto) != "tcp":
-		case t.Port == "" && t.preferredPort != "" && e.Name != t.preferredPort:
-			substitute = cmp.Or(substitute, e)
-		case t.Port == "" || e.Name == t.Port:
+		case e.Protocol() != "tcp":
+		case e.Name == cmp.Or(t.Port, t.preferredPort):
 			return e
+		case t.Port == "":
+			if substitute == nil || substitute.IsAuxiliary() && !e.IsAuxiliary() {
+				substitute = e
+			}
 		case t.ports != namedPort && e.Name == "":
 			substitute = cmp.Or(substitute, e)
-		case t.ports == onlyPort && hasOnlyPort(i, e):
+		case (t.ports == onlyPort || t.ports == onlyMainPort && !e.IsAuxiliary()) && hasOnlyPort(i, e):
 			substitute = e
 		}
 	}
@@ -77,16 +87,22 @@ func hasOnlyPort(i *catalog.InstanceView, e *registry.Endpoint) bool {
 }
 
 // widen returns t with the rule onlyPort if t matches no instance in s. As long as it matches one,
-// healthy or not, instances with other port names are taken to serve something else.
+// healthy or not, instances with other port names are taken to serve something else. An instance
+// that is still starting does not count, because it may be the first of a release that renames the
+// port.
 func (t Target) widen(s *catalog.Snapshot) Target {
 	if t.ports != unnamedPort {
 		return t
 	}
 	route, _ := t.route(s)
-	for range t.listeners(route.Whole.Service) {
-		return t
+	rule := onlyPort
+	for i := range t.listeners(route.Whole.Service) {
+		if i.Serving || i.Instance.State != registry.StateStarting {
+			return t
+		}
+		rule = onlyMainPort
 	}
-	t.ports = onlyPort
+	t.ports = rule
 	return t
 }
 

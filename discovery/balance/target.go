@@ -13,7 +13,7 @@ import (
 // A Target selects the instances of a service.
 type Target struct {
 	NS, Service string
-	// Port is the endpoint name. If empty, each instance's first TCP endpoint is used.
+	// Port is the endpoint name. If empty, each instance's default TCP port is used, as in DNS.
 	Port string
 	// Tag, if set, selects only instances with this tag.
 	Tag string

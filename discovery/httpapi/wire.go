@@ -24,7 +24,7 @@ type Endpoint struct {
 
 // About holds the fields that an instance provides when it registers.
 type About struct {
-	Endpoints  []Endpoint        `json:"endpoints"`
+	Endpoints  []Endpoint        `json:"endpoints" doc:"In a response, the default port comes first."`
 	Tags       []string          `json:"tags,omitempty"`
 	Meta       map[string]string `json:"meta,omitempty"`
 	Version    string            `json:"version,omitempty" doc:"The software's version."`
@@ -267,8 +267,15 @@ func (s visibility) toInstance(v *catalog.InstanceView) Instance {
 			out.Reason = o.Reason
 		}
 	}
-	for _, e := range in.Endpoints {
-		out.Endpoints = append(out.Endpoints, Endpoint{Name: e.Name, Proto: e.Proto, Addr: e.Addr, Port: e.Port, App: e.App, Weight: e.Weight, zero: e.ZeroWeight})
+	chosen := in.DefaultEndpoint("")
+	for k, e := range in.Endpoints {
+		at := k
+		if &in.Endpoints[k] == chosen {
+			at = 0
+		}
+		out.Endpoints = slices.Insert(out.Endpoints, at, Endpoint{
+			Name: e.Name, Proto: e.Proto, Addr: e.Addr, Port: e.Port, App: e.App, Weight: e.Weight, zero: e.ZeroWeight,
+		})
 	}
 	return out
 }

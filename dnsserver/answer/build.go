@@ -1,7 +1,6 @@
 package answer
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -182,7 +181,9 @@ func (b *builder) answerApex() {
 func (b *builder) answerService(name string, p dnsname.Name) {
 	var v *catalog.ServiceView
 	if p.Alias != "" {
-		v = b.lookupAlias(p.Alias)
+		if v = b.lookupAlias(p.Alias); v == nil {
+			p, v = b.lookupFilteredAlias(p)
+		}
 	} else {
 		v = b.lookupService(p.NS, p.StoredService())
 	}
@@ -234,23 +235,32 @@ func (b *builder) answerService(name string, p dnsname.Name) {
 	}
 }
 
+// lookupFilteredAlias returns p.FilteredAlias and its service, or else p and nil.
+func (b *builder) lookupFilteredAlias(p dnsname.Name) (dnsname.Name, *catalog.ServiceView) {
+	if q, ok := p.FilteredAlias(); ok {
+		if v := b.lookupAlias(q.Alias); v != nil {
+			return q, v
+		}
+	}
+	return p, nil
+}
+
 // addRecords adds the records of a name that exists.
 func (b *builder) addRecords(name string, p dnsname.Name, v *catalog.ServiceView, chosen []*catalog.InstanceView) {
-	match := func(e *registry.Endpoint) bool { return e.Name == p.Port && proto(e) == p.Proto }
 	switch p.Kind {
 	case dnsname.Service, dnsname.Instance:
 		b.addInstances(name, p, v, chosen)
 	case dnsname.Port:
 		switch b.q.Type {
 		case dns.TypeSRV:
-			b.addSRV(name, v, chosen, match)
+			b.addSRV(name, p, v, chosen)
 		case dns.TypePTR:
 			b.browsePort(name, b.ttl(v), v, chosen, p)
 		}
 	case dnsname.PortInstance:
 		switch b.q.Type {
 		case dns.TypeSRV:
-			b.addSRV(name, v, chosen, match)
+			b.addSRV(name, p, v, chosen)
 		case dns.TypeTXT:
 			b.a.Records = []dns.RR{sdText(name, b.ttl(v), chosen[0].Instance.Meta)}
 		}
@@ -274,7 +284,7 @@ func (b *builder) addInstances(name string, p dnsname.Name, v *catalog.ServiceVi
 		b.addAddresses(name, p, v, chosen, external)
 	case dns.TypeSRV:
 		if p.Kind == dnsname.Service {
-			b.addSRV(name, v, chosen, func(*registry.Endpoint) bool { return true })
+			b.addSRV(name, p, v, chosen)
 		}
 	case dns.TypeTXT:
 		if p.Kind == dnsname.Instance && chosen[0].Serving {
@@ -305,7 +315,7 @@ func selectInstances(all []*catalog.InstanceView, p dnsname.Name) (chosen []*cat
 			return nil, false
 		}
 		has = func(i *catalog.InstanceView) bool {
-			return hasPort(i, func(e *registry.Endpoint) bool { return e.Name == p.Port && proto(e) == p.Proto })
+			return hasPort(i, isPortOf(&i.Instance, p))
 		}
 	case dnsname.Protocol:
 		if p.Proto == "udp" && len(p.Filters) == 0 {
@@ -313,7 +323,7 @@ func selectInstances(all []*catalog.InstanceView, p dnsname.Name) (chosen []*cat
 			return chosen, true
 		}
 		has = func(i *catalog.InstanceView) bool {
-			return hasPort(i, func(e *registry.Endpoint) bool { return e.Name != "" && proto(e) == p.Proto })
+			return hasPort(i, func(e *registry.Endpoint) bool { return e.Name != "" && e.Protocol() == p.Proto })
 		}
 	case dnsname.FilterBranch:
 		has = func(i *catalog.InstanceView) bool {
@@ -336,10 +346,6 @@ func hasPort(i *catalog.InstanceView, match func(*registry.Endpoint) bool) bool 
 		}
 	}
 	return false
-}
-
-func proto(e *registry.Endpoint) string {
-	return cmp.Or(e.Proto, registry.DefaultProto)
 }
 
 // followCNAME adds a CNAME for name and, if the target is served locally, the target's records.

@@ -144,20 +144,25 @@ func servesWithoutPort(v *catalog.ServiceView, p dnsname.Name) bool {
 	})
 }
 
-// hasTagBelow reports whether p's tag is the end of a longer tag with dots. The name then has to
-// exist, because resolvers may ask for 3.web.service before they ask for 1.2.3.web.service.
+// hasTagBelow reports whether p's first tag or zone is the end of a longer one with dots. The name
+// then has to exist, because resolvers may ask for 3.web.service before 1.2.3.web.service.
 func hasTagBelow(instances []*catalog.InstanceView, p dnsname.Name) bool {
-	if !p.Consul || len(p.Filters) == 0 {
+	if p.Kind != dnsname.Service || len(p.Filters) == 0 {
 		return false
 	}
-	below := func(tag string) bool { return strings.HasSuffix(strings.ToLower(tag), "."+p.Filters[0].Value) }
-	return slices.ContainsFunc(instances, func(i *catalog.InstanceView) bool { return slices.ContainsFunc(i.Instance.Tags, below) })
+	below := func(value string) bool { return strings.HasSuffix(strings.ToLower(value), "."+p.Filters[0].Value) }
+	return slices.ContainsFunc(instances, func(i *catalog.InstanceView) bool {
+		if p.Filters[0].By == "zone" {
+			return below(i.Instance.Locality.Zone)
+		}
+		return slices.ContainsFunc(i.Instance.Tags, below)
+	})
 }
 
 // withoutUnusedUDP drops the filter of _web._udp if no instance of v has the tag udp. Consul reads
 // that label as a tag, but it is also the protocol that RFC 2782 clients send.
 func withoutUnusedUDP(v *catalog.ServiceView, p dnsname.Name) dnsname.Name {
-	if p.UDP && !slices.ContainsFunc(v.WithWorkers(), func(i *catalog.InstanceView) bool { return p.Matches(i) }) {
+	if p.Consul && p.Proto == "udp" && !slices.ContainsFunc(v.WithWorkers(), p.Matches) {
 		p.Filters = nil
 	}
 	return p

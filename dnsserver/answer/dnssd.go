@@ -7,7 +7,6 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/dnsname"
 )
 
@@ -29,7 +28,7 @@ func (b *builder) browseKinds(name string, v *catalog.ServiceView) {
 	for _, i := range v.Instances {
 		for k := range i.Instance.Endpoints {
 			if e := &i.Instance.Endpoints[k]; e.Name != "" {
-				kinds = append(kinds, "_"+e.Name+"._"+proto(e))
+				kinds = append(kinds, "_"+e.Name+"._"+e.Protocol())
 			}
 		}
 	}
@@ -42,7 +41,7 @@ func (b *builder) browseKinds(name string, v *catalog.ServiceView) {
 // browsePort adds a PTR record for each serving instance that has the port.
 func (b *builder) browsePort(name string, ttl uint32, v *catalog.ServiceView, chosen []*catalog.InstanceView, p dnsname.Name) {
 	for _, i := range chosen {
-		if i.Serving && hasPort(i, func(e *registry.Endpoint) bool { return e.Name == p.Port && proto(e) == p.Proto }) {
+		if i.Serving && hasPort(i, isPortOf(&i.Instance, p)) {
 			b.addPTR(name, ttl, i.Instance.ID+"._"+p.Port+"._"+p.Proto+"."+v.Name+"."+v.NS+".svc"+b.suffix())
 		}
 	}

@@ -26,8 +26,10 @@
 //
 // The prefixes of S can be combined: _http._tcp.v2.tag.eu-1.zone.web.svc.Z.
 //
-// In Consul's forms, T and N may contain dots, and ANY returns addresses. _S._T.Z and HEX.addr.Z
+// T, A and N may contain dots. In Consul's forms, ANY returns addresses. _S._T.Z and HEX.addr.Z
 // apply only if no alias, DNS-SD answer or stored record has the name.
+//
+// The SRV records of a name without a port have each instance's registry.Instance.DefaultEndpoint.
 //
 // Names such as svc.Z, ns.svc.Z, _proto.S.ns.svc.Z and dns.Z are empty non-terminals. They get
 // NODATA, because NXDOMAIN would deny the names below them (RFC 8020). A service without healthy

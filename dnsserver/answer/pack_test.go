@@ -14,7 +14,7 @@ import (
 func TestPackDropsGlueSetsBeforeTruncating(t *testing.T) {
 	z := testZone(t)
 	snap, err := parseSnapshot(77, `
-inst default/web/a 10.0.0.1:80/http [2001:db8::1]:81/admin
+inst default/web/a 10.0.0.1:80/http [2001:db8::1]:81/http
 inst default/web/b 10.0.0.2:80/http [2001:db8::2]:80/http
 inst default/web/c db.example:80/http
 policy default/lost external=gone.svc.muster.internal
@@ -27,7 +27,12 @@ policy default/mail external=mx.example`)
 		rrtype uint16
 		pick   []int32
 		glue   string
-	}{{"web.svc", dns.TypeSRV, []int32{3, 1, 0, 2}, "aabb"}, {"web.svc", dns.TypeSRV, []int32{2}, "bb"}, {"lost.svc", dns.TypeA, nil, ""}, {"mail.svc", dns.TypeA, nil, ""}} {
+	}{
+		{"_http._tcp.web.svc", dns.TypeSRV, []int32{3, 1, 0, 2}, "aabb"},
+		{"web.svc", dns.TypeSRV, []int32{1}, "bb"},
+		{"lost.svc", dns.TypeA, nil, ""},
+		{"mail.svc", dns.TypeA, nil, ""},
+	} {
 		q := Question{Name: absolute(z, c.name), Type: c.rrtype}
 		a := z.Build(snap, q)
 		want := slices.Clone(a.Chain)

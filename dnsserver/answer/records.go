@@ -11,15 +11,14 @@ import (
 
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/dnsname"
 )
 
 // maxTXTString is the longest character-string of a TXT record.
 const maxTXTString = 255
 
-// addSRV adds an SRV record for each matching endpoint of each serving instance.
-func (b *builder) addSRV(
-	name string, v *catalog.ServiceView, instances []*catalog.InstanceView, match func(*registry.Endpoint) bool,
-) {
+// addSRV adds the SRV records that p selects of each serving instance.
+func (b *builder) addSRV(name string, p dnsname.Name, v *catalog.ServiceView, instances []*catalog.InstanceView) {
 	ttl := b.ttl(v)
 	type offer struct {
 		rr   *dns.SRV
@@ -31,7 +30,8 @@ func (b *builder) addSRV(
 			continue
 		}
 		own := b.instanceName(i.Instance.Ref())
-		var glue []dns.RR // shared by the instance's ports
+		match := isPortOf(&i.Instance, p)
+		var glue []dns.RR // shared by the instance's endpoints
 		for k := range i.Instance.Endpoints {
 			e := &i.Instance.Endpoints[k]
 			if !match(e) {
@@ -78,6 +78,7 @@ func (b *builder) addSRV(
 	if len(b.a.Records) > 0 {
 		b.a.Tiers = append(b.a.Tiers, len(b.a.Records))
 	}
+	scaleWeights(b.a.Records, b.a.Weights)
 	b.limitList(v)
 }
 

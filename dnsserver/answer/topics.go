@@ -185,7 +185,7 @@ func namesOffering(snap *catalog.Snapshot, kind catalog.PortKind) (names []catal
 func countServing(v *catalog.ServiceView, kind catalog.PortKind) (n int) {
 	for _, i := range v.Instances {
 		if i.Serving && hasPort(i, func(e *registry.Endpoint) bool {
-			return e.Name == kind.Name && proto(e) == kind.Proto
+			return e.Name == kind.Name && e.Protocol() == kind.Proto
 		}) {
 			n++
 		}

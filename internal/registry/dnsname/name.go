@@ -47,9 +47,10 @@ type Name struct {
 	// Single is set if the name has only one label for the service and no namespace label. The
 	// label stored in Svc may then be the name of a namespace instead of a service.
 	Single bool
-	// Consul is set for a service's name in one of Consul's forms, and UDP for the form _web._udp.
-	Consul, UDP bool
+	// Consul is set for a service's name in one of Consul's forms.
+	Consul bool
 	// RFC2782 is set for a service's name of the form _web._tcp or _web._TAG, which exists for SRV.
+	// Proto is then set if the second label is _tcp or _udp.
 	RFC2782 bool
 }
 
@@ -170,6 +171,29 @@ func parsePrefix(labels []string) (Name, []string) {
 	return p, labels
 }
 
+// cutDottedFilters adds the filters at the start of labels to p, and returns the remaining labels.
+// Their values may have dots, as in v1.2.tag.web.
+func (p *Name) cutDottedFilters(labels []string) []string {
+	for len(labels) > 2 {
+		n := slices.IndexFunc(labels[1:len(labels)-1], isFilter) + 1
+		if n == 0 {
+			break
+		}
+		p.Filters = append(slices.Clip(p.Filters), Filter{labels[n], strings.Join(labels[:n], ".")})
+		labels = labels[n+1:]
+	}
+	return labels
+}
+
+// FilteredAlias returns the meaning of p if no service has the alias p.Alias. The alias
+// v1.2.tag.shop then stands for the instances of shop that have the tag v1.2. FilteredAlias reports
+// false if there is no such meaning.
+func (p Name) FilteredAlias() (Name, bool) {
+	q := p
+	q.Alias = strings.Join(q.cutDottedFilters(strings.Split(p.Alias, ".")), ".")
+	return q, q.Alias != p.Alias
+}
+
 // startsWithFilter reports whether the first label is the value of a filter, such as the tag _x in
 // _x.tag.web.
 func startsWithFilter(labels []string) bool {
@@ -181,6 +205,7 @@ func isFilter(label string) bool { return label == "tag" || label == "zone" }
 // parseSvcName parses the labels that precede "svc.Z" in a name, where Z is the zone.
 func parseSvcName(labels []string) Name {
 	p, rest := parsePrefix(labels)
+	rest = p.cutDottedFilters(rest)
 	switch {
 	case len(rest) == 0:
 		return parseRFC2782(p)
@@ -208,7 +233,9 @@ func parseRFC2782(p Name) Name {
 		return Name{}
 	}
 	q := Name{Kind: Service, NS: registry.DefaultNamespace, Svc: p.Port, RFC2782: true}
-	if p.Proto != "tcp" && p.Proto != "udp" {
+	if p.Proto == "tcp" || p.Proto == "udp" {
+		q.Proto = p.Proto
+	} else {
 		q.Filters = []Filter{{"tag", p.Proto}}
 	}
 	return q
@@ -242,7 +269,9 @@ func ParseConsul(labels []string) Name {
 		if labels[1] != "_tcp" {
 			p.Filters = []Filter{{"tag", labels[1][1:]}}
 		}
-		p.UDP = labels[1] == "_udp"
+		if labels[1] == "_tcp" || labels[1] == "_udp" {
+			p.Proto = labels[1][1:]
+		}
 	case last > 0:
 		p.Filters = []Filter{{"tag", strings.Join(labels[:last], ".")}}
 	}

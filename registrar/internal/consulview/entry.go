@@ -179,17 +179,12 @@ func serviceOf(i *catalog.InstanceView) Service {
 	if in.NS != registry.DefaultNamespace {
 		s.Namespace = in.NS
 	}
-	var first *registry.Endpoint
-	for k, e := range in.Endpoints {
-		if k == 0 {
-			first, s.Address, s.Port = &e, e.Addr, int(e.Port)
-		}
-		if e.Name != "" {
-			s.Ports = append(s.Ports, Port{e.Name, int(e.Port), k == 0})
-		}
+	chosen := in.DefaultEndpoint("")
+	if chosen != nil {
+		s.Address, s.Port, s.Ports = chosen.Addr, int(chosen.Port), portsOf(in, chosen)
 	}
 	s.Weights = Weights{
-		int(in.WeightAt(first, registry.StatusPassing)), int(in.WeightAt(first, registry.StatusWarning)),
+		int(in.WeightAt(chosen, registry.StatusPassing)), int(in.WeightAt(chosen, registry.StatusWarning)),
 	}
 	if i.Override != nil && i.Override.Weight != 0 {
 		s.Weights = Weights{int(i.Override.Weight), int(i.Override.Weight)}
@@ -208,6 +203,20 @@ func serviceOf(i *catalog.InstanceView) Service {
 		s.TaggedAddresses[name] = Address{address, port}
 	}
 	return s
+}
+
+// portsOf lists the named ports of an instance whose default endpoint is chosen. Consul allows each
+// name only once.
+func portsOf(in *registry.Instance, chosen *registry.Endpoint) (ports []Port) {
+	for _, e := range in.Endpoints {
+		if e.Name == chosen.Name {
+			e = *chosen
+		}
+		if e.Name != "" && !slices.ContainsFunc(ports, func(p Port) bool { return p.Name == e.Name }) {
+			ports = append(ports, Port{e.Name, int(e.Port), e.Name == chosen.Name})
+		}
+	}
+	return ports
 }
 
 // Drained reports whether an instance was taken out of traffic on purpose.

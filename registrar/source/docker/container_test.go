@@ -3,11 +3,13 @@ package docker
 import (
 	"encoding/json"
 	"fmt"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/network"
 )
 
 // inspected returns a container with two published ports. The argument words is a list of labels
@@ -35,7 +37,8 @@ func inspected(t testing.TB, words string) *container.InspectResponse {
 func render(c runningContainer, _ bool) string {
 	out := ""
 	for _, s := range c.services {
-		out += fmt.Sprint(s.Name, " ", s.ID, " ", s.Addr, s.Ports, s.Tags, s.Meta)
+		ports := strings.ReplaceAll(fmt.Sprint(s.Ports), " 0}", "}") // omits an unset Port.UDP
+		out += fmt.Sprint(s.Name, " ", s.ID, " ", s.Addr, ports, " ", fmt.Sprint(s.Tags, s.Meta))
 		for _, c := range s.Checks {
 			out += " " + c.HTTP + c.TCP + c.Container
 		}
@@ -71,6 +74,14 @@ func TestInvalidLabelErrors(t *testing.T) {
 		if c, _ := new(Config).describe(inspected(t, words), "h1"); len(c.services) > 0 || !strings.Contains(c.problem, want) {
 			t.Errorf("%s: got %+v", words, c)
 		}
+	}
+}
+
+func TestBothPortsOfOneNameAreLocated(t *testing.T) {
+	in := inspected(t, "muster.ports.dns=80/tcp,53/udp")
+	in.NetworkSettings.Ports[network.MustParsePort("53/udp")][0].HostIP = netip.IPv4Unspecified()
+	if got, want := render(new(Config).describe(in, "h1")), "box box [dns:{8080 tcp 5353}];"; got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }
 

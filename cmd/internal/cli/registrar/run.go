@@ -113,7 +113,9 @@ of 'muster registrar --config' instead, and give its check 'hide_body: false'.`,
 	}
 	fs := cmd.Flags()
 	fs.StringVar(&f.name, "name", "", "service name (required)")
-	fs.StringArrayVar(&f.ports, "port", nil, "port, such as http=8080 or dns=53/udp; may be repeated (required without --worker)")
+	fs.StringArrayVar(&f.ports, "port", nil,
+		"port, such as http=8080 or dns=53/udp; may be repeated, "+
+			"and a TCP and a UDP port may share a name (required without --worker)")
 	fs.BoolVar(&f.worker, "worker", false, "register a service without a port")
 	fs.StringVar(&f.ns, "ns", "", "namespace; also spelled --namespace (default \"default\")")
 	config.Alias(fs, "namespace", "ns")
@@ -165,6 +167,7 @@ func (f *runFlags) config() (lib.Config, error) {
 	if f.worker && len(f.ports) > 0 {
 		return lib.Config{}, fmt.Errorf("--worker and --port cannot be used together: a worker is a service without ports")
 	}
+	numbers := map[string]string{} // as given, by name
 	for _, p := range f.ports {
 		name, num, ok := strings.Cut(p, "=")
 		if !ok {
@@ -174,10 +177,14 @@ func (f *runFlags) config() (lib.Config, error) {
 		if err != nil {
 			return lib.Config{}, fmt.Errorf("--port %s: %w", p, err)
 		}
-		if _, ok := s.Ports[name]; ok {
-			return lib.Config{}, fmt.Errorf("--port %s: the port name %q is used twice: each port needs a unique name", p, name)
+		if earlier, ok := numbers[name]; ok {
+			num = earlier + "," + num
+			if port, err = lib.ParsePort(num); err != nil {
+				return lib.Config{}, fmt.Errorf("--port %s: the port name %q is used twice: "+
+					"each port needs a unique name, except for a TCP and a UDP port", p, name)
+			}
 		}
-		s.Ports[name] = port
+		s.Ports[name], numbers[name] = port, num
 	}
 	for _, tag := range f.tags {
 		// A tag with '=' is a setting for a program such as Traefik.

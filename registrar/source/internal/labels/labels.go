@@ -226,14 +226,31 @@ func (w *Workload) locate(s *registrar.ServiceConfig, port string) error {
 		s.Ports = map[string]registrar.Port{"": w.Ports[0]}
 	}
 	for i, name := range slices.Sorted(maps.Keys(s.Ports)) {
-		addr, p, err := w.Locate(s.Ports[name])
+		addr, p, err := w.locatePort(s.Ports[name])
 		if err != nil {
 			return err
 		}
 		if i > 0 && addr != s.Addr {
-			return errors.New("the service's ports are published on different addresses: publish them on one address, or define separate services")
+			return errAddresses
 		}
 		s.Addr, s.Ports[name] = addr, p
 	}
 	return nil
+}
+
+var errAddresses = errors.New("the service's ports are published on different addresses: " +
+	"publish them on one address, or define separate services")
+
+// locatePort is like w.Locate, but also locates a UDP port that shares the name of p.
+func (w *Workload) locatePort(p registrar.Port) (string, registrar.Port, error) {
+	addr, at, err := w.Locate(registrar.Port{Number: p.Number, Proto: p.Proto})
+	if err != nil || p.UDP == 0 {
+		return addr, at, err
+	}
+	udpAddr, udp, err := w.Locate(registrar.Port{Number: p.UDP, Proto: "udp"})
+	if err == nil && udpAddr != addr {
+		err = errAddresses
+	}
+	at.UDP = udp.Number
+	return addr, at, err
 }

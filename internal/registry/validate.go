@@ -147,7 +147,7 @@ func (i *Instance) Validate(n Naming) error {
 	p.tags(i.Tags, consul)
 	if len(i.Consul) > maxConsulDetails {
 		p.add("consul", fmt.Sprintf("has %d bytes", len(i.Consul)),
-			fmt.Sprintf("shorten the texts and definitions of the checks to %d bytes in total", maxConsulDetails))
+			fmt.Sprintf("shorten the notes and definitions of the checks to %d bytes in total", maxConsulDetails))
 	} else if consul && !isObject(i.Consul) {
 		p.add("consul", "is not a JSON object", "leave it empty")
 	}

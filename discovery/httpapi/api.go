@@ -193,6 +193,7 @@ func clientMessage(err error) string {
 var statuses = []httpstatus.Rule{
 	{Err: registry.ErrInvalid, Status: http.StatusBadRequest},
 	{Err: registry.ErrConflict, Status: http.StatusConflict},
+	{Err: registry.ErrDrained, Status: http.StatusConflict},
 	{Err: registry.ErrNotHeld, Status: http.StatusNotFound},
 	{Err: registry.ErrNotRegistered, Status: http.StatusNotFound},
 	{Err: forget.ErrUp, Status: http.StatusConflict},

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"net/url"
 	"strings"
 	"time"
 
@@ -120,17 +121,26 @@ func (a *API) resume(w http.ResponseWriter, q *http.Request) error {
 		return err
 	}
 	by, reason := q.URL.Query().Get("by"), q.URL.Query().Get("reason")
-	if _, err := registry.EndOverride(q.Context(), a.cfg.Client, ref, author(q, by), reason); err != nil {
-		return explainOperatorDenial(err)
-	}
-	w.WriteHeader(http.StatusNoContent)
-	return nil
+	r, err := registry.EndOverride(q.Context(), a.cfg.Client, ref, author(q, by), reason)
+	return writeResumption(w, r, err)
 }
 
 func (a *API) resumeNode(w http.ResponseWriter, q *http.Request) error {
 	by, reason := q.URL.Query().Get("by"), q.URL.Query().Get("reason")
-	if _, err := registry.EndNodeOverride(q.Context(), a.cfg.Client, pathNode(q), author(q, by), reason); err != nil {
+	r, err := registry.EndNodeOverride(q.Context(), a.cfg.Client, pathNode(q), author(q, by), reason)
+	return writeResumption(w, r, err)
+}
+
+// writeResumption names the authors of the overrides that were ended or kept, in a header each.
+func writeResumption(w http.ResponseWriter, r registry.Resumption, err error) error {
+	if err != nil {
 		return explainOperatorDenial(err)
+	}
+	for _, o := range r.Ended {
+		w.Header().Add("Muster-Ended-Override", url.PathEscape(o.By))
+	}
+	for _, o := range r.Remaining {
+		w.Header().Add("Muster-Kept-Override", url.PathEscape(o.By))
 	}
 	w.WriteHeader(http.StatusNoContent)
 	return nil

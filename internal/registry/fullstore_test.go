@@ -184,9 +184,9 @@ func TestDrainsEndAndInstancesAreRemovedAtAnyFillLevel(t *testing.T) {
 			must.Do(s.t, err)
 			s.fill(reserveToo)
 			for _, wantRev := range []bool{true, false} {
-				rev, err := registry.EndOverride(ctx, s.Client, webRef("a"), "me", "")
-				if err != nil || (rev != 0) != wantRev {
-					t.Errorf("ending the drain: revision %d, %v", rev, err)
+				r, err := registry.EndOverride(ctx, s.Client, webRef("a"), "me", "")
+				if err != nil || (r.Rev != 0) != wantRev {
+					t.Errorf("ending the drain: revision %d, %v", r.Rev, err)
 				}
 			}
 			_, err = registry.EndNodeOverride(ctx, s.Client, "b", "me", "")

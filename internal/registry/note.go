@@ -74,11 +74,18 @@ func decodeNote(key string, data []byte) (n Note, err error) {
 // exists. It returns the revision of the change and the first key's old value. If that key did not
 // exist, the revision is 0.
 func deleteWithNote(ctx context.Context, op Operator, noteKey string, n Note, keys ...string) (int64, sdk.KV, error) {
+	return deleteWithNoteIf(ctx, op, nil, noteKey, n, keys...)
+}
+
+// deleteWithNoteIf is like deleteWithNote. The revision is also 0 if one of the conditions fails.
+func deleteWithNoteIf(
+	ctx context.Context, op Operator, conditions []sdk.Cmp, noteKey string, n Note, keys ...string,
+) (int64, sdk.KV, error) {
 	if err := n.validate(); err != nil {
 		return 0, sdk.KV{}, err
 	}
 	n.AtUnixMS = time.Now().UnixMilli()
-	t := sdk.Txn{If: []sdk.Cmp{sdk.CmpVersion(keys[0], ">", 0)}, Then: []sdk.Op{sdk.OpGet(keys[0])}}
+	t := sdk.Txn{If: append(conditions, sdk.CmpVersion(keys[0], ">", 0)), Then: []sdk.Op{sdk.OpGet(keys[0])}}
 	for _, key := range keys {
 		t.Then = append(t.Then, sdk.OpDelete(key))
 	}

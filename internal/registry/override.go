@@ -142,6 +142,7 @@ type Operator interface {
 	Store
 	Grant(ctx context.Context, ttl time.Duration, opts ...sdk.Option) (sdk.Lease, error)
 	Revoke(ctx context.Context, id int64) error
+	TimeToLive(ctx context.Context, id int64, withKeys bool) (sdk.LeaseInfo, error)
 }
 
 // The default and maximum duration of an override.
@@ -166,7 +167,10 @@ type Decision struct {
 	Rev int64
 }
 
-// SetOverride sets an override on an instance for the duration d, replacing any earlier override.
+// SetOverride sets an override on an instance for the duration d. It replaces its author's earlier
+// override and any weight, but the drains of others hold, and the result sums them all up. A weight
+// that would outlast such a drain fails with ErrDrained.
+//
 // An instance that is not registered can be drained while it has an override, so that its drain can
 // be extended after it has stopped. See ErrRemoved for what happens if the store is full.
 func SetOverride(ctx context.Context, op Operator, ref Ref, o Override, d time.Duration) (Decision, error) {
@@ -192,7 +196,8 @@ func SetOverride(ctx context.Context, op Operator, ref Ref, o Override, d time.D
 }
 
 // SetNodeOverride sets an override on all current and future instances of a node for the duration
-// d. It cannot set a weight. See ErrRemoved for what happens if the store is full.
+// d, as SetOverride does. It cannot set a weight. See ErrRemoved for what happens if the store is
+// full.
 func SetNodeOverride(ctx context.Context, op Operator, node string, o Override, d time.Duration) (Decision, error) {
 	var p problems
 	p.name("node", node)
@@ -220,11 +225,14 @@ func putOverride(ctx context.Context, op Operator, key string, o Override, d tim
 	if d < time.Second || d > MaxOverride {
 		return s, &FieldError{"for", fmt.Sprintf("%v is out of range", d), fmt.Sprintf("use 1s to %v", MaxOverride)}
 	}
-	res, err := putLeased(ctx, op, key, func(end time.Time) []byte {
-		s.UntilUnix = end.Unix()
-		return s.Encode()
-	}, d, sdk.Txn{If: conditions})
-	s.Rev = res.Header.Revision
+	err := updateOverride(ctx, op, key, func(old storedOverride) error {
+		o.UntilUnix = old.at.Unix() + int64((d+time.Second-1)/time.Second)
+		next, err := old.parts.with(o, old.at)
+		if err == nil {
+			s, err = old.replace(ctx, op, next, conditions...)
+		}
+		return err
+	})
 	return s, err
 }
 
@@ -250,23 +258,31 @@ func putLeased(ctx context.Context, op Operator, key string, value func(end time
 	return res, revokeLease(ctx, op, old.Lease)
 }
 
-// EndOverride removes an instance's override early and stores a [Note]. It returns the revision of
-// the removal, or 0 if there was no override.
-func EndOverride(ctx context.Context, op Operator, ref Ref, by, reason string) (int64, error) {
+// EndOverride ends the override that the author by has set on an instance. If there is none, it ends
+// those of all authors. It stores a [Note] once no override is left.
+func EndOverride(ctx context.Context, op Operator, ref Ref, by, reason string) (Resumption, error) {
 	return endOverride(ctx, op, ref.OverrideKey(), ref.NoteKey(), by, reason)
 }
 
 // EndNodeOverride is like EndOverride for the override of a node.
-func EndNodeOverride(ctx context.Context, op Operator, node, by, reason string) (int64, error) {
+func EndNodeOverride(ctx context.Context, op Operator, node, by, reason string) (Resumption, error) {
 	return endOverride(ctx, op, NodeOverrideKey(node), keyspace.NodeNotes+node, by, reason)
 }
 
-func endOverride(ctx context.Context, op Operator, key, noteKey, by, reason string) (int64, error) {
-	rev, old, err := deleteWithNote(ctx, op, noteKey, Note{Did: DidResume, By: by, Reason: reason}, key)
-	if err != nil || rev == 0 {
-		return 0, err
+func endOverride(ctx context.Context, op Operator, key, noteKey, by, reason string) (r Resumption, err error) {
+	note := Note{Did: DidResume, By: by, Reason: reason}
+	if err := note.validate(); err != nil {
+		return r, err
 	}
-	return rev, revokeLease(ctx, op, old.Lease)
+	err = updateOverride(ctx, op, key, func(s storedOverride) (err error) {
+		chosen := s.parts.by(by)
+		if len(chosen) == 0 {
+			chosen = s.parts
+		}
+		r, err = s.end(ctx, op, chosen, noteKey, note)
+		return err
+	})
+	return r, err
 }
 
 // revokeLease revokes the lease of a key that was replaced or deleted. It ignores lease 0 and

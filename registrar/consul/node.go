@@ -3,12 +3,10 @@ package consul
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
@@ -112,25 +110,13 @@ func (a *API) setMaintenance(r *request, enable bool) error {
 	if a.cfg.MaintenanceClient != nil {
 		client = a.cfg.MaintenanceClient(ctx)
 	}
-	got, err := client.Get(ctx, registry.NodeOverrideKey(node))
-	if err != nil {
-		return err
-	}
-	kv, _ := got.First()
-	old, _ := registry.DecodeOverride(registry.Ref{ID: node}, kv.Value)
-	rev, by := got.Header.Revision, probe.Clip(cmp.Or(fairshare.User(ctx), "Consul's API"), registry.MaxText)
-	var set registry.Decision
-	switch drain, left := interruptedDrain(kv.Value); {
-	case enable == (old.Admin == registry.AdminMaintenance):
-	case enable:
+	var rev int64
+	var err error
+	if by := probe.Clip(cmp.Or(fairshare.User(ctx), "Consul's API"), registry.MaxText); enable {
 		reason := probe.Clip(strings.ToValidUTF8(r.query.Get("reason"), ""), registry.MaxText)
-		set, err = registry.SetNodeOverride(ctx, client, node, maintenanceOver(old, by, reason), registry.MaxOverride)
-		rev = set.Rev
-	case left >= time.Second:
-		set, err = registry.SetNodeOverride(ctx, client, node, drain, left)
-		rev = set.Rev
-	default:
-		rev, err = registry.EndNodeOverride(ctx, client, node, by, "")
+		rev, err = registry.BeginNodeMaintenance(ctx, client, node, by, reason)
+	} else {
+		rev, err = registry.EndNodeMaintenance(ctx, client, node, by)
 	}
 	if err == nil {
 		a.awaitRevision(ctx, rev)
@@ -149,35 +135,6 @@ func (a *API) nameGrants(err error) error {
 		"'muster ctl role grant-permission ROLE readwrite --prefix %[1]s', which covers only its own host "+
 		"unless a user has that role; a user needs readwrite on %[1]s%[3]s and %[2]s%[3]s",
 		keyspace.NodeOverrides, keyspace.NodeNotes, a.storedNode())
-}
-
-// drainMember holds the drain that a maintenance has replaced, because a node has only one
-// override. Package discovery preserves the members of an override that it does not know.
-type drainMember struct {
-	Drain json.RawMessage `json:"interrupted_drain"`
-}
-
-// maintenanceOver returns the override for a maintenance that replaces old.
-func maintenanceOver(old registry.Override, by, reason string) (o registry.Override) {
-	if old.Admin == registry.AdminDrain {
-		data, _ := json.Marshal(drainMember{old.Encode()}) // Encode returns valid JSON
-		o, _ = registry.DecodeOverride(registry.Ref{}, data)
-	}
-	o.Admin, o.By, o.Reason = registry.AdminMaintenance, by, reason
-	return o
-}
-
-// interruptedDrain returns the drain that a stored maintenance has replaced, and the time until that
-// drain ends. The time is not positive if there is no such drain.
-func interruptedDrain(stored []byte) (registry.Override, time.Duration) {
-	var m drainMember
-	if json.Unmarshal(stored, &m) == nil {
-		if drain, err := registry.DecodeOverride(registry.Ref{},
-			m.Drain); err == nil && drain.Admin == registry.AdminDrain {
-			return drain, min(time.Until(time.Unix(drain.UntilUnix, 0)), registry.MaxOverride)
-		}
-	}
-	return registry.Override{}, 0
 }
 
 // localMaintenance returns the reason for the maintenance of this agent's node, and reports whether

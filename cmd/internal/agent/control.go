@@ -178,12 +178,13 @@ func (p *controlPart) drain(ctx context.Context, q drainRequest) (string, error)
 // --maintenance`.
 func (p *controlPart) maintenance(ctx context.Context, q maintenanceRequest) (_ string, err error) {
 	client, node := p.agent.client, p.agent.registrar.Config().Node.Name
+	var resumed registry.Resumption
 	switch q.Action {
 	case "on":
 		_, err = registry.SetNodeOverride(ctx, client, node,
 			registry.Override{Admin: registry.AdminMaintenance, By: q.By, Reason: q.Reason}, q.For)
 	case "off":
-		_, err = registry.EndNodeOverride(ctx, client, node, q.By, q.Reason)
+		resumed, err = registry.EndNodeOverride(ctx, client, node, q.By, q.Reason)
 	case "":
 	default:
 		err = httpx.Errorf(http.StatusBadRequest, "unknown action %.80q: use on or off", q.Action)
@@ -193,6 +194,12 @@ func (p *controlPart) maintenance(ctx context.Context, q maintenanceRequest) (_ 
 	}
 	if err != nil {
 		return "", err
+	}
+	if len(resumed.Remaining) > 0 {
+		return node + ": " + resumed.String(), nil
+	}
+	if slices.ContainsFunc(resumed.Ended, func(o registry.Override) bool { return o.By != q.By }) {
+		return node + ": not in maintenance; " + resumed.String(), nil
 	}
 	stored, err := client.Get(ctx, registry.NodeOverrideKey(node))
 	if err != nil || len(stored.KVs) == 0 {

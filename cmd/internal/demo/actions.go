@@ -141,8 +141,12 @@ func (s *site) resume(ctx context.Context, h *host) error {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 
-	if _, err := registry.EndNodeOverride(ctx, s.store, h.name, author, ""); err != nil {
-		return err
+	for more := true; more; { // the demo's own drain ends first
+		r, err := registry.EndNodeOverride(ctx, s.store, h.name, author, "")
+		if err != nil {
+			return err
+		}
+		more = len(r.Remaining) > 0
 	}
 	h.drained = false
 

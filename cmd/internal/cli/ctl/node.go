@@ -91,7 +91,8 @@ func nodeDrainCommand(g *globals) *cobra.Command {
 		Short: "Stop sending traffic to all service instances on a host",
 		Long: `Stop sending traffic to all instances on a host, including those that register later, until --for
 elapses or 'node resume' is run. Overrides on individual instances are not affected. The command
-warns on standard error of each service that it leaves without a healthy instance.
+warns on standard error of each service that it leaves without a healthy instance. It replaces your
+own earlier drain. The drains of other authors hold, and the command prints the one that ends last.
 
 A host can be drained before it registers. With --wait, the command then stores the drain but fails,
 because the name may be mistyped.`,
@@ -111,14 +112,16 @@ because the name may be mistyped.`,
 func nodeResumeCommand(g *globals) *cobra.Command {
 	var d overrideFlags
 	cmd := nodeChange(g, &cobra.Command{
-		Use:     "resume",
-		Short:   "End the drain or maintenance of a host",
-		Long:    `End the drain or maintenance of a host. Overrides on individual instances are not affected.`,
+		Use:   "resume",
+		Short: "End the drain or maintenance of a host",
+		Long: `End the drain or maintenance of a host. If you have set one, only yours ends. Otherwise all do. The
+command names the author of each drain that it ends or keeps. Overrides on individual instances are
+not affected.`,
 		Example: `  muster ctl node resume h12`,
 	}, func(ctx context.Context, c *sdk.Client, node string) (change, error) {
 		author := d.override(registry.Override{})
-		rev, err := registry.EndNodeOverride(ctx, c, node, author.By, author.Reason)
-		return resumeChange(rev), invalidAsUsage(err)
+		ended, err := registry.EndNodeOverride(ctx, c, node, author.By, author.Reason)
+		return resumeChange(ended), invalidAsUsage(err)
 	})
 	d.addAuthorFlags(cmd.Flags())
 	return cmd

@@ -190,7 +190,7 @@ func newInstanceLine(rec registry.Record, selected *catalog.InstanceView) instan
 		}
 	}
 	if rec.Override != nil {
-		l.Reason = formatOverride(*rec.Override)
+		l.Reason = rec.Override.Describe()
 	}
 	for _, e := range rec.Instance.Endpoints {
 		l.Endpoints = append(l.Endpoints, e.String())

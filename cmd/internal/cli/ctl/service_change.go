@@ -143,8 +143,9 @@ func serviceDrainCommand(g *globals) *cobra.Command {
 		Short: "Stop sending traffic to service instances",
 		Long: `Stop sending traffic to instances. They keep running, but DNS, HTTP lookups and watchers no longer
 return them. The drain survives restarts of the instance and its registrar, and lasts until --for
-elapses or 'service resume' is run. It replaces any earlier override, so repeating the command
-extends a drain, even after the instance has stopped.
+elapses or 'service resume' is run. It replaces a weight and your own earlier drain, so repeating
+the command extends a drain, even after the instance has stopped. The drains of other authors hold,
+and the command prints the one that ends last.
 
 The command warns on standard error of each service that it leaves without a healthy instance, if
 you may read that service.`,
@@ -170,7 +171,8 @@ func serviceWeightCommand(g *globals) *cobra.Command {
 		Use:   "weight",
 		Short: "Override the traffic weight of instances",
 		Long: `Override the traffic weight that instances registered with; the usual weight is 100. This replaces
-any earlier override, including a drain, and lasts until --for elapses or 'service resume' is run.`,
+an earlier weight and your own drain, and lasts until --for elapses or 'service resume' is run.
+Another author's drain holds, and the command fails if the weight would outlast it.`,
 		Example: `  muster ctl service weight web/web-1 --to 10 --for 2h --reason "canary"`,
 	}, func(ctx context.Context, c *sdk.Client, ref registry.Ref) (change, error) {
 		if weight == 0 {
@@ -190,12 +192,13 @@ func serviceResumeCommand(g *globals) *cobra.Command {
 		Use:   "resume",
 		Short: "Remove the overrides set by 'drain' and 'weight'",
 		Long: `Remove the overrides on instances, so that their registrations and health checks determine their
-traffic again.`,
+traffic again. If you have set an override, only yours ends. Otherwise all do. The command names the
+author of each override that it ends or keeps.`,
 		Example: `  muster ctl service resume web/web-1`,
 	}, func(ctx context.Context, c *sdk.Client, ref registry.Ref) (change, error) {
 		author := d.override(registry.Override{})
-		rev, err := registry.EndOverride(ctx, c, ref, author.By, author.Reason)
-		return resumeChange(rev), invalidAsUsage(err)
+		ended, err := registry.EndOverride(ctx, c, ref, author.By, author.Reason)
+		return resumeChange(ended), invalidAsUsage(err)
 	})
 	d.addAuthorFlags(cmd.Flags())
 	return cmd
@@ -223,7 +226,7 @@ func overrideChange(d registry.Decision, err error) (change, error) {
 	if errors.Is(err, registry.ErrRemoved) {
 		return change{"deregistered, because the store is too full to save the override; once space is freed, the instance registers again and receives traffic, so repeat the command then", d.Rev}, nil
 	}
-	return change{formatOverride(d.Override), d.Rev}, invalidAsUsage(err)
+	return change{d.Describe(), d.Rev}, invalidAsUsage(err)
 }
 
 // invalidAsUsage converts registry.ErrInvalid into a usage error.
@@ -234,27 +237,12 @@ func invalidAsUsage(err error) error {
 	return err
 }
 
-func resumeChange(rev int64) change {
-	if rev == 0 {
+func resumeChange(r registry.Resumption) change {
+	switch {
+	case r.Rev == 0:
 		return change{summary: "nothing was decided"}
+	case len(r.Remaining) > 0:
+		return change{r.String() + " (repeat the command to end that too)", r.Rev}
 	}
-	return change{"resumed", rev}
-}
-
-// formatOverride returns a human-readable description of o.
-func formatOverride(o registry.Override) string {
-	what := o.Admin
-	if o.Weight != 0 {
-		what = strings.TrimSpace(fmt.Sprintf("%s weight %d", what, o.Weight))
-	}
-	if o.UntilUnix != 0 {
-		what += " until " + time.Unix(o.UntilUnix, 0).Format(time.RFC3339)
-	}
-	if o.By != "" {
-		what += " by " + o.By
-	}
-	if o.Reason != "" {
-		what += ": " + o.Reason
-	}
-	return what
+	return change{strings.TrimSuffix("resumed; "+r.String(), "; "), r.Rev}
 }

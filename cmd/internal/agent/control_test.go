@@ -53,7 +53,10 @@ func TestMaintenanceIsStoredOrFails(t *testing.T) {
 	f.wantFailure("nothing was changed", "maintenance", "--for", "1h")
 	f.wantOutput("by ann: new kernel", "maintenance", "on", "--by", "ann", "--reason", "new kernel")
 	f.wantOutput("by ann", "maintenance")
-	f.wantOutput("not in maintenance", "maintenance", "off")
+	f.wantOutput("by ann: new kernel", "maintenance", "on", "--by", "bob", "--for", "1m")
+	f.wantOutput("kept maintenance until", "maintenance", "off", "--by", "bob")
+	f.wantOutput("by ann: new kernel", "maintenance", "off")
+	f.wantOutput("not in maintenance", "maintenance")
 	f.enableAuth()
 	f.wantFailure("permission denied", "maintenance", "on")
 	if status := f.status(); strings.Contains(status, "guest-1") {

@@ -102,6 +102,11 @@ test('hosts and services', async (t) => {
     await until(async () => (await end()) > before + 3000)
     await tab.page.getByRole('dialog').waitFor({ state: 'hidden' })
     await tab.press('Resume')
+    await tab.sees('Resuming ends your own setting')
+    await tab.press('Resume')
+    await tab.page.getByRole('dialog').waitFor({ state: 'hidden' })
+    assert.equal(await end(), before) // the other author's drain holds
+    await tab.press('Resume')
     await tab.sees('Resuming ends the current setting:')
     await tab.press('Resume')
     await tab.page.getByRole('table', { name: 'Stopped during a drain' }).waitFor({ state: 'hidden' })

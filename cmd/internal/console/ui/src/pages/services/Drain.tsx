@@ -64,7 +64,7 @@ export function Drain({ target }: { target: Target }) {
           </div>
         )}
         <ReplacedOverride from={current}>
-          {t('This drain replaces the current setting, including its end time and reason:')}
+          {t('This drain replaces a weight or your own drain. The drains of others hold. The current setting is:')}
         </ReplacedOverride>
         {unchecked && (
           <Notice tone="warn">{t('The console could not check for other serving instances: {error}', { error: unchecked })}</Notice>

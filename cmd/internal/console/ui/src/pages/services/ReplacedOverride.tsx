@@ -6,7 +6,7 @@ import { type Bytes, decode, visible } from '../../lib/text'
 import type { Load } from '../../lib/useLoad'
 import { Notice } from '../../parts/Notice'
 
-type Override = { admin?: string; weight?: number; until?: number; by?: string; reason?: string }
+type Override = { admin?: string; weight?: number; until?: number; by?: string; reason?: string; parts?: Override[] }
 
 const asText = (field: unknown) => (typeof field === 'string' ? field : undefined)
 const asNumber = (field: unknown) => (typeof field === 'number' ? field : undefined)
@@ -20,35 +20,49 @@ export async function readOverride({ overrideKey }: Target, signal: AbortSignal)
   return entry && parseOverride(entry.value)
 }
 
+function toOverride({ admin, weight, until_unix, by, reason, parts }: Record<string, unknown>): Override {
+  const own = { admin: asText(admin), weight: asNumber(weight), until: asNumber(until_unix), by: asText(by), reason: asText(reason) }
+  return Array.isArray(parts) ? { ...own, parts: parts.map(toOverride) } : own
+}
+
 export function parseOverride(value: Bytes): Override {
   try {
-    const { admin, weight, until_unix, by, reason } = JSON.parse(decode(value) ?? '') as Record<string, unknown>
-    return { admin: asText(admin), weight: asNumber(weight), until: asNumber(until_unix), by: asText(by), reason: asText(reason) }
+    return toOverride(JSON.parse(decode(value) ?? ''))
   } catch {
     return {}
   }
 }
 
-/** Shows the drain, maintenance or weight that a change replaces or ends, below a sentence that says which. */
+/** Shows each author's drain, maintenance or weight, below a sentence that says what a change does to them. */
 export function ReplacedOverride({ from: { data, error }, children }: { from: Load<Override | null>; children: string }) {
   if (error) {
     const text = t('The console could not check for an earlier drain, maintenance or weight: {error}', { error: error.message })
     return <Notice tone="warn">{text}</Notice>
   }
   if (!data) return null
-  const { admin, weight, until = 0, by, reason } = data
-  const settings = [admin && (admin === 'maintenance' ? t('Maintenance') : t('Draining')), weight && t('Weight {n}', { n: weight })]
+  const live = data.parts?.filter(({ until = 0 }) => 1000 * until > Date.now()) ?? []
   return (
     <div role="status" data-warning="replaces-override">
       <Notice tone="warn">
         <p>{children}</p>
-        <p>
-          <strong>{settings.filter(Boolean).join(', ') || t('Unknown')}</strong>
-        </p>
-        <p>
-          {t('Set by {who} until {time}.', { who: by ?? '–', time: time(1000 * until) })} {visible(reason)}
-        </p>
+        {(live.length > 0 ? live : [data]).map((part) => (
+          <Setting key={`${part.by} ${part.admin}`} {...part} />
+        ))}
       </Notice>
     </div>
+  )
+}
+
+function Setting({ admin, weight, until = 0, by, reason }: Override) {
+  const settings = [admin && (admin === 'maintenance' ? t('Maintenance') : t('Draining')), weight && t('Weight {n}', { n: weight })]
+  return (
+    <>
+      <p>
+        <strong>{settings.filter(Boolean).join(', ') || t('Unknown')}</strong>
+      </p>
+      <p>
+        {t('Set by {who} until {time}.', { who: by ?? '–', time: time(1000 * until) })} {visible(reason)}
+      </p>
+    </>
   )
 }

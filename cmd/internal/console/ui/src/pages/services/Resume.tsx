@@ -16,7 +16,11 @@ export function Resume({ target }: { target: Target }) {
     >
       <div class="stack" aria-busy={current.busy}>
         <p>{t('This ends the drain, maintenance or weight that was set for it. A host and its instances are resumed separately.')}</p>
-        <ReplacedOverride from={current}>{t('Resuming ends the current setting:')}</ReplacedOverride>
+        <ReplacedOverride from={current}>
+          {current.data?.parts
+            ? t('Resuming ends your own setting, or all of them if you have none:')
+            : t('Resuming ends the current setting:')}
+        </ReplacedOverride>
       </div>
     </Confirm>
   )

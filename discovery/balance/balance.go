@@ -179,7 +179,7 @@ func (t *target) state() (*group, <-chan struct{}) {
 }
 
 // update rebuilds the target's endpoint group from the snapshot s. An address keeps its statistics
-// until it is deregistered or its process restarts.
+// until it is deregistered or its process restarts, except those of a [crashLoop].
 //
 // The argument pending is true while the replicas of other data centres are still loading. In that
 // case, if the target has no endpoints, requests keep waiting because the group is not marked as
@@ -214,6 +214,7 @@ func (t *target) update(s *catalog.Snapshot, cfg Config, pending bool) {
 			g.add(e)
 		}
 	}
+	t.mu.roster.keepDeparted(old, time.Now())
 	if len(g.endpoints) == 0 {
 		g.err = of.explainEmpty(service, err)
 	}

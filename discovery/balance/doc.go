@@ -51,8 +51,12 @@
 //
 // An instance that restarts at its address counts as new: it loses its ejection and latency, and
 // gRPC connects to it at once. If its predecessor never succeeded, the count of failures in a row
-// goes on. In a crash loop, whose processes are ejected before they have served for 10 s, restarts
-// lift only the first two ejections, so a repaired instance may wait for up to 10 s.
+// goes on.
+//
+// A crash loop is three processes that have each failed a request and served for less than 10 s.
+// From then on, a process gets traffic only once it has stayed up twice as long as its predecessors:
+// at least 3 s, and at most 10 s. If its record has no start time, it is also tried after 10 s, and
+// after twice as long each time.
 //
 // The balancer recognizes a restart by the record's start time, which [discovery.Announce] sets, as
 // does a sidecar that restarts with its command. An agent's record outlasts the process, so there the

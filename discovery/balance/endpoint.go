@@ -22,8 +22,6 @@ const (
 	// refusalEjection replaces those times after a refused connection. The process is gone then, and
 	// trying its address again loses no request.
 	refusalEjection = time.Second
-	// maxPardons is the number of ejections that the restarts of a crash loop lift.
-	maxPardons = 2
 	// failureCost is the minimum latency recorded for a failed request. Without it, an endpoint
 	// that fails quickly would look fast and attract traffic.
 	failureCost = time.Second
@@ -32,6 +30,8 @@ const (
 // An endpoint is the address of one process, and its local statistics.
 type endpoint struct {
 	addr string
+	born time.Time // when the process was first seen
+	loop crashLoop
 
 	mu sync.Mutex
 	// added is when the endpoint last began to serve. It is zero if the endpoint was already serving
@@ -47,7 +47,7 @@ type endpoint struct {
 	failures     int // number of consecutive failures
 	ejections    int
 	ejectedUntil time.Time // end of the ejection
-	pardons      int       // the ejections of predecessors in a crash loop
+	lostRequest  bool      // a request has failed, other than by a refused connection
 	refusing     bool      // the last request's connection was refused
 	credit       float64   // credit in weighted round robin
 
@@ -128,27 +128,6 @@ func (e *endpoint) isRefusing() bool {
 	return e.refusing
 }
 
-// successor returns the endpoint of the next process at e's address. It starts without penalties,
-// unless the service is in a crash loop, which must not cost a caller maxFailures requests at each
-// restart. So the count of failures goes on if e has never succeeded. And once maxPardons ejections
-// have been lifted for processes that soon failed again, an ejection of minEjection stays.
-func (e *endpoint) successor() *endpoint {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	next := &endpoint{addr: e.addr}
-	if e.firstSuccess.IsZero() {
-		next.failures = min(e.failures, maxFailures-1)
-	} else if e.ejections == 0 || e.lastSuccess.Sub(e.firstSuccess) >= minEjection {
-		return next
-	}
-
-	next.pardons = e.pardons + min(e.ejections, 1)
-	if e.pardons >= maxPardons && e.ejections <= 1 && !e.refusing {
-		next.ejectedUntil = e.ejectedUntil
-	}
-	return next
-}
-
 // endRefused is like end, for a request whose connection was refused.
 func (e *endpoint) endRefused(now time.Time) (ejectable bool) {
 	e.mu.Lock()
@@ -164,7 +143,7 @@ func (e *endpoint) end(now time.Time, took time.Duration, failed bool) (ejectabl
 	if e.refusing && !failed {
 		e.latency = 0 // that of a former process
 	}
-	e.refusing = false
+	e.refusing, e.lostRequest = false, e.lostRequest || failed
 	return e.endLocked(now, took, failed)
 }
 

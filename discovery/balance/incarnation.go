@@ -2,6 +2,7 @@ package balance
 
 import (
 	"slices"
+	"time"
 
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/registry"
@@ -81,9 +82,9 @@ func (r roster) enter(found listeners, old roster) {
 			o.endpoint = previous.endpoint
 		}
 		if o.endpoint == nil {
-			o.endpoint = &endpoint{addr: address(at)}
+			o.endpoint = &endpoint{addr: address(at), born: time.Now()}
 		} else if o.endpoint == previous.endpoint && previous.isReplacedBy(c) {
-			o.endpoint = previous.successor()
+			o.endpoint = previous.successor(time.Now(), c.start != 0)
 		}
 		o.records, o.serving = append(o.records, c), o.serving || i.Serving
 		r[addr] = o

@@ -51,7 +51,7 @@ func (r *Registrar) probeAlias(ctx context.Context, c registry.Check) probe.Resu
 		}
 	}
 	if len(matches) > 0 {
-		return r.bestOf(c.Target, matches)
+		return r.bestOf(ctx, c.Target, matches)
 	}
 	var res probe.Result
 	found := false
@@ -69,7 +69,7 @@ func (r *Registrar) probeAlias(ctx context.Context, c registry.Check) probe.Resu
 		res, found = r.runProvided(ctx, c, "this host has no service "+c.Target)
 	}
 	if len(others) > 0 && (!found || res.NotFound || res.Undecided) {
-		return r.bestOf(c.Target, others)
+		return r.bestOf(ctx, c.Target, others)
 	}
 	return res
 }
@@ -85,21 +85,28 @@ func unconfirmed(target string, err error) probe.Result {
 	return probe.Result{Undecided: true, Output: fmt.Sprintf("%s can't be looked up: %v", target, err)}
 }
 
-// bestOf returns the best status among instances of this host.
-func (r *Registrar) bestOf(target string, defs []definition) probe.Result {
-	res := probe.Result{Status: registry.StatusCritical}
+// bestOf returns the best status among those of this host's instances that are not drained.
+func (r *Registrar) bestOf(ctx context.Context, target string, defs []definition) probe.Result {
+	res, allDrained := probe.Result{Status: registry.StatusCritical}, true
 	for _, d := range defs {
 		s := r.service(d)
+		if r.isOutOnPurpose(ctx, &s) {
+			continue
+		}
+		allDrained = false
 		if status := s.Status(); status.Serving() && res.Status != registry.StatusPassing {
 			res.Status = status
 		}
 		// An instance that is out of traffic stays so, whatever its checks will find.
-		waiting, failed := false, s.heldBack || s.Instance.State == registry.StateDraining
+		waiting, failed := false, s.heldBack
 		for _, c := range s.Checks {
 			waiting = waiting || !c.State.Decided || c.State.Provisional
 			failed = failed || hasFailed(c.State)
 		}
 		res.Undecided = res.Undecided || waiting && !failed
+	}
+	if allDrained {
+		return probe.DrainedTarget(target)
 	}
 	res.Undecided = res.Undecided && !res.Status.Serving()
 	res.Output = fmt.Sprintf("%s is %s", target, res.Status)

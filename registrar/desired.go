@@ -122,6 +122,9 @@ func computeDesired(
 		default:
 			v := summarizeChecks(&d, states, t, adopted[ref], now)
 			w.probing, w.unprobed = v.probing, v.unprobed
+			if v.drained {
+				w.instance.State = registry.StateDraining
+			}
 			t.apply(&w, v, adopted[ref], now)
 			if v.lapsed && !t.displacing {
 				continue
@@ -146,6 +149,7 @@ type checkSummary struct {
 	decided  bool
 	lapsed   bool
 	stuck    bool // a check has failed for longer than a slow start explains
+	drained  bool // all targets of an alias check are drained
 	probing  bool // a non-TTL check has too few results to determine its status
 	unprobed bool // a non-TTL check has no result
 }
@@ -185,7 +189,7 @@ func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthT
 			v.addTiming(id, d.checks[id])
 			v.probing, v.unprobed = v.probing || !st.Decided, v.unprobed || st.At.IsZero()
 		}
-		v.stuck = v.stuck || st.Stuck
+		v.stuck, v.drained = v.stuck || st.Stuck, v.drained || st.Drained
 		v.lapsed = v.lapsed || d.lapsed(id, st, now)
 	}
 	v.decided = all || failed

@@ -93,6 +93,9 @@ func (r *Registrar) service(d definition) Service {
 			state.Status = registry.StatusCritical
 		}
 		s.Checks = append(s.Checks, ServiceCheck{d.checks[id], state})
+		if state.Drained {
+			s.Instance.State = registry.StateDraining
+		}
 		s.Lapsed = s.Lapsed || d.lapsed(id, state, time.Now())
 	}
 	return s

@@ -220,6 +220,9 @@ func (w *desiredRecord) addNodeChecks(checks []NodeCheck, stored *storedRecord, 
 		statuses[key], since = status, max(since, c.State.Since.UnixMilli())
 	}
 	w.health = withNodeStatuses(w.health, statuses, since)
+	if followsDrain(checks) && w.instance.State != registry.StateStarting {
+		w.instance.State = registry.StateDraining
+	}
 }
 
 // amend applies the node checks to the stored record h, which the pending record w otherwise leaves

@@ -94,6 +94,8 @@ type Registrar struct {
 	// inherited holds the stored health of the adopted instances whose checks have too few results
 	// to replace it. Each map is immutable.
 	inherited atomic.Pointer[map[registry.Ref]*registry.Health]
+	// isDrained is the function of ProvideDrains.
+	isDrained atomic.Pointer[func(context.Context, registry.Ref) bool]
 
 	mayFollow func(context.Context, string, registry.Ref) error // Options.MayFollow; may be nil
 

@@ -30,6 +30,14 @@ type Result struct {
 	Undecided bool
 	// NotFound means that an alias check refers to a service that does not exist.
 	NotFound bool
+	// Drained means that all targets of an alias check are drained. That is no failure, so Status is
+	// passing, but the check's instance is drained too.
+	Drained bool
+}
+
+// DrainedTarget returns the result of an alias check whose targets are all drained.
+func DrainedTarget(target string) Result {
+	return Result{Status: registry.StatusPassing, Drained: true, Output: target + " is drained"}
 }
 
 func failed(err error) Result {

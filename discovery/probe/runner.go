@@ -63,6 +63,8 @@ type State struct {
 	// Unrecognized is set if the last result is a failure that may say nothing about the
 	// application's health: HTTP's 401, 403 or 404, or an unknown gRPC service.
 	Unrecognized bool
+	// Drained is set from a result with [Result.Drained] until the target serves or the check fails.
+	Drained bool
 	// Output is the output of the last result.
 	Output string
 	// Last is the last raw result, or StatusUnknown if there is none yet. At is its time.
@@ -88,10 +90,10 @@ type Config struct {
 	// limit fairly among users. Each user has an equal share of the limit, and a user who is below
 	// that share never waits for another user's probes.
 	Owner func(Key) string
-	// OnChange is called when a check's status, State.Provisional or State.TimedOut changes, or when
-	// State.Decided becomes true. Until the check's first good result, OnChange is also called when
-	// State.Output, State.Stuck or State.Unrecognized changes. This lets users see why an instance
-	// is still starting.
+	// OnChange is called when a check's status, State.Provisional, State.TimedOut or State.Drained
+	// changes, or when State.Decided becomes true. Until the check's first good result, OnChange is
+	// also called when State.Output, State.Stuck or State.Unrecognized changes. This lets users see
+	// why an instance is still starting.
 	OnChange func(Key, State)
 	// OnOutput is called when the output of a check that is not passing changes, and OnChange is
 	// not called. The same restrictions apply to it as to OnChange.
@@ -297,6 +299,7 @@ func (r *Runner) start(k Key, c registry.Check, p pacer, earlier State) *activeC
 		run.tracker.status = earlier.Status
 	}
 	run.state = State{Status: run.tracker.Status(), Since: time.Now(), History: earlier.History}
+	run.state.Drained = earlier.Drained && c.Kind == registry.CheckAlias
 	run.restoreHistory(earlier.History, run.state.Since)
 	if c.Kind == registry.CheckTTL {
 		run.initTTL(earlier)
@@ -319,7 +322,7 @@ func (r *Runner) observe(run *activeCheck, res Result, track, refused bool) {
 	now := time.Now()
 	r.mu.Lock()
 	s := &run.state
-	status, wasProvisional := s.Status, s.Provisional
+	status, wasProvisional, wasDrained := s.Status, s.Provisional, s.Drained
 	if !res.Undecided {
 		if track {
 			run.tracker.Observe(res.Status)
@@ -338,6 +341,7 @@ func (r *Runner) observe(run *activeCheck, res Result, track, refused bool) {
 		if s.Provisional = run.crashed() && (status.Serving() || starting); s.Provisional {
 			status = registry.StatusCritical
 		}
+		s.Drained = res.Drained || wasDrained && !res.Status.Serving() && status.Serving()
 		s.Last, s.At, s.Refused = res.Status, now, refused && !res.Status.Serving()
 	}
 	if run.check.Kind == registry.CheckTTL {
@@ -364,6 +368,7 @@ func (r *Runner) observe(run *activeCheck, res Result, track, refused bool) {
 		output := Clip(checkreason.Shorten(state.Output), registry.MaxReason)
 		r.cfg.Logger.Info("check changed", "check", run.key.String(), "status", state.Status.String(), "output", output)
 	}
+	changed = changed || state.Drained != wasDrained
 	startChanged := !state.Served && (outputChanged || state.Stuck != wasStuck || state.Unrecognized != wasUnrecognized)
 	if r.cfg.OnChange != nil && (changed || confirmed || decided || startChanged || state.TimedOut != hadTimedOut) {
 		r.cfg.OnChange(run.key, state)

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestAliasFailsWhenAnUnreportedTargetEntersMaintenance(t *testing.T) {
+func TestAliasLeavesTrafficWhenAnUnreportedTargetEntersMaintenance(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.do(`PUT agent/service/register {"Name":"db","Check":{"TTL":"1h","Status":"passing"}}`).is(200)
 		r.do(`PUT agent/service/register {"Name":"proxy","Check":{"AliasService":"db"}}`).is(200)

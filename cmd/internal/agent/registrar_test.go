@@ -205,7 +205,7 @@ func TestAliasFollowsServicesOfOtherHosts(t *testing.T) {
 			}
 			f.start(settings)
 			f.awaitReady()
-			alias := aliasPart{f.agent}
+			alias := aliasPart{agent: f.agent}
 			for target, want := range map[string]registry.Status{
 				"db": registry.StatusPassing, "DB.default/b": registry.StatusWarning, "db/c": registry.StatusCritical,
 				"db/nosuch": registry.StatusCritical, "db.other": registry.StatusCritical,
@@ -230,7 +230,7 @@ func TestAliasThatMayNotBeReadFails(t *testing.T) {
 	f := newFixture(t)
 	f.enableAuth()
 	f.start(withHTTP + "user: nobody\npassword-file: $DIR/nobody.pw\n")
-	got := (&aliasPart{f.agent}).probe(f.ctx, registry.Check{Target: "db"})
+	got := (&aliasPart{agent: f.agent}).probe(f.ctx, registry.Check{Target: "db"})
 	if got.Undecided || got.Status != registry.StatusCritical || !strings.Contains(got.Output, "grant") {
 		t.Errorf("got %+v", got)
 	}

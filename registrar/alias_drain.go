@@ -1,0 +1,26 @@
+package registrar
+
+import (
+	"context"
+	"slices"
+
+	"github.com/musterhq/muster/internal/registry"
+)
+
+// ProvideDrains installs the function that reports whether an operator has drained an instance of
+// this host. Alias checks need it, because the registrar does not read overrides. It must return in
+// time for the check even if the cluster is unreachable.
+func (r *Registrar) ProvideDrains(isDrained func(context.Context, registry.Ref) bool) {
+	r.isDrained.Store(&isDrained)
+}
+
+// isOutOnPurpose reports whether s drains itself or has been drained.
+func (r *Registrar) isOutOnPurpose(ctx context.Context, s *Service) bool {
+	isDrained := r.isDrained.Load()
+	return s.Instance.State == registry.StateDraining || isDrained != nil && (*isDrained)(ctx, s.Instance.Ref())
+}
+
+// followsDrain reports whether all targets of one of the node's alias checks are drained.
+func followsDrain(checks []NodeCheck) bool {
+	return slices.ContainsFunc(checks, func(c NodeCheck) bool { return c.State.Drained })
+}

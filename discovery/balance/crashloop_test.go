@@ -25,7 +25,7 @@ func TestCrashLoopStopsCostingCallsUntilItIsRepaired(t *testing.T) {
 						w.a.failing.Store(false)
 					}
 					n := strings.Count(got, lost)
-					w.Logf("%s over %s, deregisters %t: lost %d of %d calls", policy, protocol, deregisters, n, len(got))
+					w.Logf("%s over %s, deregisters %t: lost %d of %d", policy, protocol, deregisters, n, len(got))
 					if n > 15 {
 						w.Errorf("lost %d calls, want at most five for each of three processes", n)
 					}

@@ -18,7 +18,8 @@ func BeginNodeMaintenance(ctx context.Context, op Operator, node, by, reason str
 	}
 	err = updateOverride(ctx, op, NodeOverrideKey(node), func(s storedOverride) error {
 		begun := s.parts.withAdmin(AdminMaintenance).live(s.at)
-		if rev = s.kv.ModRevision; len(begun.by(by)) > 0 {
+		rev = s.kv.ModRevision
+		if len(begun.by(by)) > 0 {
 			return nil
 		}
 		o.UntilUnix = s.at.Add(MaxOverride).Unix()
@@ -43,7 +44,8 @@ func EndNodeMaintenance(ctx context.Context, op Operator, node, by string) (rev 
 		if own := chosen.by(by); len(own) > 0 {
 			chosen = own
 		}
-		if rev = s.kv.ModRevision; len(chosen) == 0 {
+		rev = s.kv.ModRevision
+		if len(chosen) == 0 {
 			return nil
 		}
 		r, err := s.end(ctx, op, chosen, keyspace.NodeNotes+node, Note{Did: DidResume, By: by})

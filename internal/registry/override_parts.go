@@ -241,7 +241,8 @@ func (s storedOverride) end(
 	if err != nil {
 		return Resumption{}, err
 	}
-	if r.Rev = rev; rev == 0 && s.kv.ModRevision != 0 {
+	r.Rev = rev
+	if rev == 0 && s.kv.ModRevision != 0 {
 		return Resumption{}, errOverrideChanged
 	}
 	return r, revokeLease(ctx, op, old.Lease)

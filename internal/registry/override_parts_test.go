@@ -66,7 +66,8 @@ func TestADrainOutlastsTheOverridesOfOtherAuthors(t *testing.T) {
 			r := must.Get(registry.EndOverride(t.Context(), s.Client, ref, by, ""))
 			got = fmt.Sprintln(authors(r.Ended), authors(r.Remaining))
 		} else if _, err := registry.SetOverride(t.Context(), s.Client, ref, o, hours*time.Hour); err != nil {
-			if got = "refused "; !errors.Is(err, registry.ErrDrained) {
+			got = "refused "
+			if !errors.Is(err, registry.ErrDrained) {
 				t.Fatal(err)
 			}
 		}

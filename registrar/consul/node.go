@@ -112,7 +112,8 @@ func (a *API) setMaintenance(r *request, enable bool) error {
 	}
 	var rev int64
 	var err error
-	if by := probe.Clip(cmp.Or(fairshare.User(ctx), "Consul's API"), registry.MaxText); enable {
+	by := probe.Clip(cmp.Or(fairshare.User(ctx), "Consul's API"), registry.MaxText)
+	if enable {
 		reason := probe.Clip(strings.ToValidUTF8(r.query.Get("reason"), ""), registry.MaxText)
 		rev, err = registry.BeginNodeMaintenance(ctx, client, node, by, reason)
 	} else {

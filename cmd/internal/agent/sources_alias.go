@@ -57,7 +57,8 @@ func (p *aliasPart) probe(ctx context.Context, c registry.Check) probe.Result {
 		if one && v.Instance.ID != id {
 			continue
 		}
-		if targets++; v.Status == registry.StatusDraining || v.Status == registry.StatusMaintenance {
+		targets++
+		if v.Status == registry.StatusDraining || v.Status == registry.StatusMaintenance {
 			drained++
 		}
 		provisional = provisional || (v.Status == registry.StatusCritical && v.Health.FailsProvisionally())

@@ -26,6 +26,8 @@ func TestCatalogFollowsTheChecksOfItsHost(t *testing.T) {
 		{"the last instance fails", "p c", "+-", fail, ""},
 		{"the last instance crashes", "p c", "--", fail, "crashed"},
 		{"the last instance fails beside an external name", "p", "-", fail, "external"},
+		{"a mistyped check", "c", "+", fail, "mistyped"},
+		{"a crash behind a mistyped check", "c", "-", fail, "mistyped crashed"},
 		{"another host has the ID", "p p", "++", fail, "namesake"},
 	} {
 		has := func(flag string) bool { return strings.Contains(c.flags, flag) }
@@ -35,6 +37,9 @@ func TestCatalogFollowsTheChecksOfItsHost(t *testing.T) {
 		o := Observation{
 			Instance: own.Instance, Checks: map[string]registry.Status{"http": c.observed},
 			Decided: true, Crashed: has("crashed"),
+		}
+		if o.Crashed {
+			o.Genuine = []string{"http"}
 		}
 		policy := registry.Service{NS: web.NS, Name: web.Name}
 		switch {
@@ -46,6 +51,8 @@ func TestCatalogFollowsTheChecksOfItsHost(t *testing.T) {
 			o.Instance.State = registry.StateDraining
 		case has("external"):
 			policy.ExternalName = "example.com"
+		case has("mistyped"):
+			own.Health.Mistyped = []string{"http"}
 		case has("namesake"):
 			o.Instance.Node = "other"
 		}

@@ -22,7 +22,7 @@ export async function readOverride({ overrideKey }: Target, signal: AbortSignal)
 
 function toOverride({ admin, weight, until_unix, by, reason, parts }: Record<string, unknown>): Override {
   const own = { admin: asText(admin), weight: asNumber(weight), until: asNumber(until_unix), by: asText(by), reason: asText(reason) }
-  return Array.isArray(parts) ? { ...own, parts: parts.map(toOverride) } : own
+  return Array.isArray(parts) ? { ...own, parts: parts.map(toOverride).filter(({ until = 0 }) => 1000 * until > Date.now()) } : own
 }
 
 export function parseOverride(value: Bytes): Override {
@@ -40,7 +40,7 @@ export function ReplacedOverride({ from: { data, error }, children }: { from: Lo
     return <Notice tone="warn">{text}</Notice>
   }
   if (!data) return null
-  const live = data.parts?.filter(({ until = 0 }) => 1000 * until > Date.now()) ?? []
+  const live = data.parts ?? []
   return (
     <div role="status" data-warning="replaces-override">
       <Notice tone="warn">

@@ -31,6 +31,13 @@ func TestServiceIsDownWithoutAHealthyInstance(t *testing.T) {
 			stage: func(w *world) { w.add("web/a", crit, 9); w.times[web.InstanceKey()] = ago(2) },
 			ids:   down, has: []string{since(2) + `,"since_at_least":true`},
 		},
+		"mistyped check": {
+			stage: func(w *world) {
+				h := w.add("web/a", crit, 1).Health
+				h.Checks, h.Mistyped = map[string]registry.Status{"ready": crit}, []string{"ready"}
+			},
+			ids: down, has: []string{"Its check ready has changed", "Correct the check"},
+		},
 		"impossible time": {stage: func(w *world) { w.add("web/a", crit, 1).Health.SinceUnixMS = math.MaxInt64 }, ids: down, lacks: `"since":`},
 		"namespace":       {stage: func(w *world) { w.add("web.shop/a", crit, 1) }, ids: down + ".shop", has: []string{"service show web.shop"}},
 		"worker":          {stage: func(w *world) { w.add("web/a", crit, 1).Instance.Worker = true }, ids: down},

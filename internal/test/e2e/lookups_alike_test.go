@@ -45,6 +45,13 @@ var situations = []situation{
 		ctl: "service set $S --protect-threshold 0.5", want: "b",
 	},
 
+	{name: "typo", instances: "a; b; c status=CRITICAL", prepare: mistype("a b"), want: "a b"},
+	{name: "typo-on-one", instances: "a; b", prepare: mistype("a"), want: "b"},
+	{name: "typo-drained", instances: "a; b", ctl: "service drain $S/a", prepare: mistype("a b"), want: "b"},
+	{name: "typo-standby", instances: "a priority=20; b", prepare: mistype("a b"), want: "b", fallback: "a"},
+	{name: "typo-tag", instances: "a; b tag=x", prepare: mistype("a b"), tag: "x", want: "b"},
+	{name: "typo-stays", instances: "a; b dc=eu status=CRITICAL", ctl: failOverToEU, prepare: mistype("a"), want: "a"},
+
 	{name: "no-policy", instances: "a status=CRITICAL; b dc=eu", want: ""},
 	{name: "stays-local", instances: "a; b dc=eu", ctl: failOverToEU, want: "a"},
 	{name: "fails-over", instances: "a status=CRITICAL; b dc=eu", ctl: failOverToEU, want: "b"},

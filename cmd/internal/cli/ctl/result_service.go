@@ -28,7 +28,7 @@ type serviceLine struct {
 	Passing  int `json:"passing"`
 	Warning  int `json:"warning"`
 	Critical int `json:"critical"`
-	// Protected is set while the service's protection threshold keeps its critical instances in
+	// Protected is set while a protection threshold or a mistyped check keeps critical instances in
 	// traffic. Serving does not count those instances.
 	Protected bool `json:"protected"`
 	// Suspect counts the instances whose hosts have gone silent. Serving counts those that
@@ -60,7 +60,7 @@ func (s serviceLine) healthNote() string {
 		notes = append(notes, "vanished at "+s.VanishedSince.Format(time.RFC3339))
 	}
 	if s.Protected {
-		notes = append(notes, fmt.Sprintf("%d critical but kept in traffic by the protection threshold", s.Critical))
+		notes = append(notes, fmt.Sprintf("%d critical but kept in traffic", s.Critical))
 	}
 	return strings.Join(notes, "; ")
 }

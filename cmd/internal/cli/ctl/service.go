@@ -40,7 +40,7 @@ func serviceListCommand(g *globals) *cobra.Command {
 		Short: "List the services in all namespaces or in one namespace",
 		Long: `List the services: namespace, name, number of serving instances and total number of instances. If an
 instance has never served, the reason is shown too. So are the number of instances with a warning, and
-the number of critical instances that the service's protection threshold keeps in traffic. Critical
+the number of critical instances that a protection threshold or a mistyped check keeps in traffic. Critical
 instances never count as serving. The columns on a terminal also show each service's status.
 
 The number of suspect instances, whose hosts have gone silent, is shown as well. They count as serving

@@ -28,7 +28,7 @@ func TestServiceListAndShowRevealWarningsAndProtection(t *testing.T) {
 			if err != nil || len(list.Services) != 5 {
 				t.Fatalf("dc %q: %+v, %v", dc, list, err)
 			}
-			for i, want := range []string{"", "1 warning", "1 critical but kept in traffic by the protection threshold", "", ""} {
+			for i, want := range []string{"", "1 warning", "1 critical but kept in traffic", "", ""} {
 				line := list.Services[i]
 				if got := line.healthNote(); got != want || line.Serving != line.Passing+line.Warning || line.Instances != line.Serving+line.Critical {
 					t.Errorf("dc %q: %+v has the note %q, want %q", dc, line, got, want)

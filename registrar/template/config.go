@@ -36,7 +36,8 @@ type File struct {
 	// Check is a command that must succeed before the output replaces Dest. {{.Path}} in its
 	// arguments is replaced with the path of the temporary file that holds the output.
 	Check Command `yaml:"check"`
-	// Command runs after the file has changed.
+	// Command runs after the file has changed. If it fails, the last file that it accepted returns.
+	// Files that have the same command and change in one revision are installed together.
 	Command Command `yaml:"command"`
 	// Timeout limits each command. Zero means 30 seconds.
 	Timeout time.Duration `yaml:"timeout"`

@@ -1,9 +1,9 @@
 // Package template, which may change in any release, keeps files up to date from Go templates over
 // services and keys, with consul-template's function names.
 //
-// A [Renderer] has one goroutine for each [File]. That goroutine renders the template, runs the
-// check command on a temporary file, renames that file over the destination and runs the reload
-// command. It then waits for a change in any data that the template read.
+// A [Renderer] has one goroutine for each reload command (group.go). That goroutine renders the
+// templates that share the command, runs their check commands on temporary files, installs the
+// output and runs the reload command. It then waits for a change in any data that they read.
 //
 // # Invariants
 //
@@ -22,7 +22,9 @@
 //     or on request (inplace.go). It keeps its owner and group, or the loss is reported
 //     (ownership.go).
 //   - Each installed file is followed by a successful reload. A failed reload is retried, even
-//     after a restart.
+//     after a restart. Content does not stay if the reload works only without it (reject.go).
+//   - Files that share a command are rendered at one revision. Those that have changed in the same
+//     revision are installed and restored together (change.go).
 //   - A file holds at most one offered value of the function "config", and only while its earlier
 //     content is saved. The offer is accepted only after the reload has succeeded (offer.go).
 //

@@ -26,6 +26,41 @@ import (
 // The file is replaced atomically, unless that is impossible, would lock out the file's reader, or
 // is disabled by File.InPlace. It is then overwritten.
 func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, beforeChange func()) (changed bool, err error) {
+	return j.installIf(ctx, data, read, func() bool { beforeChange(); return true })
+}
+
+// verify goes through an installation of data up to the point where the destination would change.
+func (j *job) verify(ctx context.Context, data []byte, read map[span][]sdk.KV) error {
+	_, err := j.installIf(ctx, data, read, func() bool { return false })
+	return err
+}
+
+// installUnchecked installs content that has passed the check or has been in use, and makes the
+// command due.
+func (w *worker) installUnchecked(ctx context.Context, data []byte) (changed bool, err error) {
+	j := w.job
+	j.Check = nil
+	if j.loadErr != nil {
+		j.uid, j.gid = -1, -1 // they may be unknown
+	}
+	return j.install(ctx, data, nil, w.markReloadDue)
+}
+
+// holds reports whether the destination has the content data, and the configured mode and owner.
+func (j *job) holds(data []byte) bool {
+	info, err := os.Lstat(j.Dest)
+	if err != nil || !info.Mode().IsRegular() || info.Size() != int64(len(data)) ||
+		j.mode != 0 && j.mode != info.Mode().Perm() || j.loadErr == nil && !ownedBy(info, j.uid, j.gid) {
+		return false
+	}
+	content, err := os.ReadFile(j.Dest)
+	return err == nil && bytes.Equal(content, data)
+}
+
+var errNotWanted = errors.New("the installation was called off")
+
+// installIf is like install, but leaves the destination alone unless proceed returns true.
+func (j *job) installIf(ctx context.Context, data []byte, read map[span][]sdk.KV, proceed func() bool) (bool, error) {
 	old, err := os.Lstat(j.Dest)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -34,17 +69,17 @@ func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, 
 		return false, err
 	case !old.Mode().IsRegular():
 		return false, fmt.Errorf("%s is not a regular file: if it is a link, set dest to its target", j.Dest)
-	case (j.mode == 0 || j.mode == old.Mode().Perm()) && ownedBy(old, j.uid, j.gid) && old.Size() == int64(len(data)):
-		if content, err := os.ReadFile(j.Dest); err == nil && bytes.Equal(content, data) {
-			return false, nil
-		}
+	case j.holds(data):
+		return false, nil
 	}
 	var checkErr error
 	approved := false
 	approve := func(path string) error {
 		if checkErr = j.Check.run(ctx, j.Timeout, path, redactor{j.parsed, read, data}); checkErr == nil {
 			approved = true
-			beforeChange()
+			if !proceed() {
+				checkErr = errNotWanted
+			}
 		}
 		return checkErr
 	}
@@ -63,6 +98,8 @@ func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, 
 		}
 	}
 	switch {
+	case errors.Is(checkErr, errNotWanted):
+		return false, nil
 	case checkErr != nil:
 		return false, fmt.Errorf("the output failed its check and was not installed: %w", checkErr)
 	case inPlace && readOnly(err):
@@ -132,22 +169,28 @@ func ownedBy(info fs.FileInfo, uid, gid int) bool {
 
 // run runs the command, if there is one, for the file at path. If the command fails, the error
 // includes the start of its output. Values that the template read are hidden in that output.
-func (c Command) run(ctx context.Context, timeout time.Duration, path string, redact redactor) error {
+func (c Command) run(ctx context.Context, timeout time.Duration, path string, redact ...redactor) error {
 	if len(c) == 0 {
 		return nil
 	}
-	argv := make([]string, len(c))
-	for i, arg := range c {
-		argv[i] = strings.ReplaceAll(arg, pathMark, path)
-	}
+	argv := c.expand(path)
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	out, err := trustedexec.Run(ctx, argv)
 	if err == nil {
 		return nil
 	}
-	if out = strings.Join(strings.Fields(redact.commandOutput(out)), " "); out != "" {
+	if out = strings.Join(strings.Fields(hideSecrets(out, redact...)), " "); out != "" {
 		out = ": " + probe.Clip(out, 500)
 	}
 	return fmt.Errorf("%s: %w%s", argv[0], err, out)
+}
+
+// expand returns the program and its arguments for the file at path.
+func (c Command) expand(path string) []string {
+	argv := make([]string, len(c))
+	for i, arg := range c {
+		argv[i] = strings.ReplaceAll(arg, pathMark, path)
+	}
+	return argv
 }

@@ -1,6 +1,7 @@
 package template
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,6 +24,9 @@ type span struct {
 type keys struct {
 	client *sdk.Client
 	notify func()
+
+	// pinned is the revision at which an empty cache is filled, or 0 for the latest.
+	pinned int64
 
 	rev      int64
 	history  string // the history ID that rev belongs to
@@ -64,7 +68,7 @@ func (k *keys) get(ctx context.Context, s span) ([]sdk.KV, error) {
 		}
 		return []sdk.Option{sdk.WithRev(rev)}
 	}
-	res, err := k.client.Get(ctx, s.key, at(k.rev)...)
+	res, err := k.client.Get(ctx, s.key, at(cmp.Or(k.rev, k.pinned))...)
 	if errors.Is(err, sdk.ErrPermissionDenied) || errors.Is(err, sdk.ErrUnauthenticated) {
 		return nil, fmt.Errorf("the agent's user may not read %q: %w; grant read permission with 'muster ctl role grant-permission'; "+
 			"an enrolled agent gets the role from 'muster ctl host-group grant GROUP --role ROLE', or outside a group from 'muster ctl token create --for agent --name NODE --role ROLE'", s.key, err)
@@ -73,7 +77,7 @@ func (k *keys) get(ctx context.Context, s span) ([]sdk.KV, error) {
 		return nil, unknownError(fmt.Sprintf("key %q can't be read: %v", s.key, err))
 	}
 	if k.rev == 0 {
-		k.rev, k.history, k.read = res.Header.Revision, k.client.History(), map[span][]sdk.KV{}
+		k.rev, k.history, k.read = cmp.Or(k.pinned, res.Header.Revision), k.client.History(), map[span][]sdk.KV{}
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	k.read[s], k.cancels = res.KVs, append(k.cancels, cancel)

@@ -2,13 +2,13 @@ package template
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 
+	"github.com/musterhq/muster/internal/base/ctxutil"
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
 )
 
@@ -25,32 +25,6 @@ import (
 type committedFile struct {
 	Data    []byte `json:"data"`
 	Missing bool   `json:"missing,omitempty"`
-}
-
-// reconcile updates the file from an offer or else from the stored values, and reports the outcome
-// to the rollouts.
-func (w *worker) reconcile(ctx context.Context) (notes caveats, err error) {
-	w.chooseOffer()
-
-	if t := w.settings.trial; t != nil {
-		notes, err = w.tryOffer(ctx, t)
-		cutOff := errors.Is(err, errUnreachable) || (isWaiting(err) && w.cfg.Catalog.Staleness() > 0)
-		if ctx.Err() != nil || cutOff {
-			return notes, err // there is no verdict
-		}
-		if err != nil {
-			w.cfg.Logger.Warn("template refused an offer", "dest", w.Dest, "reason", err)
-			t.refusal, w.settings.trial = err.Error(), nil
-		}
-	}
-
-	if w.settings.trial == nil {
-		notes, err = w.applyStored(ctx)
-	}
-	if ctx.Err() == nil {
-		w.report(ctx, err)
-	}
-	return notes, err
 }
 
 // chooseOffer ends the trial if its offer is gone, and begins one for a new offer.
@@ -72,7 +46,7 @@ func (w *worker) chooseOffer() {
 		if s == all.trial {
 			all.trial = nil
 			if s.using == s.offer.Revision && v.Stored.Revision != 0 && bytes.Equal(v.Stored.Data, s.offer.Data) {
-				s.using = v.Stored.Revision
+				s.using, w.state.Accepted = v.Stored.Revision, nil
 				w.dropCommitted()
 			}
 		}
@@ -91,55 +65,75 @@ func (w *worker) chooseOffer() {
 	}
 }
 
-// tryOffer installs the file with the offer of t, and runs the command if that is due.
-func (w *worker) tryOffer(ctx context.Context, t *setting) (caveats, error) {
-	if err := w.saveCommitted(); err != nil {
-		return caveats{}, fmt.Errorf("cannot save the present file in order to restore it: %w", err)
+// prepareOffers restores the files whose offers have failed, and saves those that are to try one.
+func (g *group) prepareOffers(ctx context.Context) {
+	restored := false
+	for _, w := range g.workers {
+		if w.settings.restoreDue && w.restore(ctx) == nil {
+			restored = true
+		}
+		w.settings.restoreDue = false
+	}
+	// The program may be down, so do not wait for a rendering. The update retries a failure.
+	if restored && ctx.Err() == nil {
+		ctx, cancel := ctxutil.Context(ctx, reloadGrace)
+		defer cancel()
+		_ = g.reload(ctx)
 	}
 
-	notes, err := w.write(ctx)
-	switch {
-	case err != nil:
-		return notes, err
-	case !w.state.Rendered:
-		return notes, errors.New(notes.String())
-	case w.settings.read[t.key] == 0:
-		return notes, errors.New("the template no longer reads the key")
+	for _, w := range g.workers {
+		if w.settings.trial == nil {
+			continue
+		}
+		if err := w.saveCommitted(); err != nil {
+			w.refuseOffer(fmt.Errorf("cannot save the present file in order to restore it: %w", err))
+		}
 	}
-
-	t.using = t.offer.Revision // even a command that fails may have put it into effect
-	if err := w.reload(ctx); err != nil {
-		w.settings.restoreDue = ctx.Err() == nil
-		return notes, fmt.Errorf("the template's command failed: %w", err)
-	}
-	return notes, nil
 }
 
-// errCommand is the failure of a command for a file without an offer.
-var errCommand = errors.New("the output file was installed, but the template's command failed and will be retried")
+func (w *worker) refuseOffer(reason error) {
+	w.cfg.Logger.Warn("template refused an offer", "dest", w.Dest, "reason", reason)
+	w.settings.trial.refusal, w.settings.trial = reason.Error(), nil
+}
 
-// applyStored installs the file with the stored values, and runs the command if that is due.
-func (w *worker) applyStored(ctx context.Context) (notes caveats, err error) {
-	// The program may be down, so do not wait for a rendering. Failures are retried below.
-	if w.settings.restoreDue && w.restore(ctx) == nil {
-		_ = w.reload(ctx)
+// judgeOffer refuses the file's offer if the checked draft cannot be installed, and reports whether
+// it did.
+func (d *draft) judgeOffer() (refused bool) {
+	w, t := d.w, d.w.settings.trial
+	switch {
+	case t == nil:
+	case errors.Is(d.err, errUnreachable), isWaiting(d.err) && w.cfg.Catalog.Staleness() > 0:
+		d.cutOff = true
+	case d.err != nil:
+		w.refuseOffer(d.err)
+	case !d.usable:
+		w.refuseOffer(errors.New(d.notes.String()))
+	case w.settings.read[t.key] == 0:
+		w.refuseOffer(errors.New("the template no longer reads the key"))
 	}
-	w.settings.restoreDue = false
+	return w.settings.trial != t
+}
 
-	if w.parsed != nil {
-		notes, err = w.write(ctx)
-	}
-	// A new rendering is better than the committed file, whose other inputs may be outdated.
-	if w.parsed != nil && err == nil && w.state.Rendered {
-		w.dropCommitted()
-	} else if ctx.Err() == nil {
-		err = cmp.Or(w.restore(ctx), err)
-	}
+// loadsOffer reports whether the command is about to judge an offer.
+func (d *draft) loadsOffer() bool {
+	return d.w.settings.trial != nil && d.ready && (d.differs || d.w.state.ReloadDue)
+}
 
-	if failed := w.reload(ctx); failed != nil {
-		return notes, fmt.Errorf("%w: %w", errCommand, failed)
+// finishOffer refuses the offer of t if its file could not be written or the command has failed, and
+// reports whether it did.
+func (w *worker) finishOffer(ctx context.Context, t *setting, writeErr, commandErr error) (refused bool) {
+	if writeErr == nil {
+		t.using = t.offer.Revision // even a command that fails may have put it into effect
 	}
-	return notes, err
+	switch {
+	case ctx.Err() != nil: // there is no verdict
+	case writeErr != nil:
+		w.refuseOffer(writeErr)
+	case commandErr != nil:
+		w.settings.restoreDue = true
+		w.refuseOffer(fmt.Errorf("the template's command failed: %w", commandErr))
+	}
+	return w.settings.trial == nil
 }
 
 func (w *worker) saveCommitted() error {
@@ -147,6 +141,24 @@ func (w *worker) saveCommitted() error {
 		return nil
 	}
 
+	c, err := w.readDest()
+	if err != nil {
+		return err
+	}
+
+	for _, s := range w.settings.byKey {
+		s.saved = s.using
+	}
+	w.state.Committed = c
+	w.state.save()
+	if w.state.saveErr != nil {
+		w.state.Committed = nil
+	}
+	return w.state.saveErr
+}
+
+// readDest returns the destination as it is now.
+func (w *worker) readDest() (*committedFile, error) {
 	var c committedFile
 	info, err := os.Lstat(w.Dest)
 	switch {
@@ -159,18 +171,9 @@ func (w *worker) saveCommitted() error {
 		c.Data, err = os.ReadFile(w.Dest)
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
-
-	for _, s := range w.settings.byKey {
-		s.saved = s.using
-	}
-	w.state.Committed = &c
-	w.state.save()
-	if w.state.saveErr != nil {
-		w.state.Committed = nil
-	}
-	return w.state.saveErr
+	return &c, nil
 }
 
 func (w *worker) dropCommitted() {
@@ -188,15 +191,9 @@ func (w *worker) restore(ctx context.Context) (err error) {
 		return nil
 	}
 
-	j := w.job
-	j.Check = nil
-	if j.loadErr != nil {
-		j.uid, j.gid = -1, -1 // they may be unknown
-	}
-
 	changed := false
 	if !c.Missing {
-		changed, err = j.install(ctx, c.Data, nil, w.markReloadDue)
+		changed, err = w.installUnchecked(ctx, c.Data)
 	} else if _, absent := os.Lstat(w.Dest); !errors.Is(absent, fs.ErrNotExist) {
 		w.markReloadDue()
 		changed, err = true, os.Remove(w.Dest)
@@ -230,7 +227,7 @@ func (w *worker) retire(ctx context.Context) {
 	ctx = context.WithoutCancel(ctx)
 	err := w.restore(ctx)
 	if err == nil {
-		err = w.reload(ctx)
+		err = (&group{workers: []*worker{w}}).reload(ctx)
 	}
 	if err != nil {
 		w.cfg.Logger.Error("a program may still use an offered value", "dest", w.Dest, "error", err)

@@ -238,10 +238,10 @@ func TestAFailingStoredValueIsReportedAndAnOfferRepairsIt(t *testing.T) {
 		r.publish("a", "new")("")
 
 		r.put("a", "harmful")
-		r.expect("harmful", "failed: the output file was installed")
+		r.expect("new", "failed: the new output was rejected")
 		r.expectReport(false, "command failed")
-		r.publish("a", "new")("")
-		r.expect("new", "current")
+		r.publish("a", "newer")("")
+		r.expect("newer", "current")
 		r.expectReport(true, "")
 	})
 }

@@ -3,7 +3,9 @@ package template
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
+	"slices"
 	"strings"
 	"text/template"
 
@@ -114,10 +116,23 @@ func (r redactor) hideQuoted(message string) string {
 	})
 }
 
-// commandOutput returns the start of a command's output. It hides words that come from the values
-// of keys.
-func (r redactor) commandOutput(out string) string {
-	secrets := r.secrets()
+// withValues returns a copy of read that also holds the values of more.
+func withValues(read, more map[span][]sdk.KV) map[span][]sdk.KV {
+	all := map[span][]sdk.KV{}
+	maps.Copy(all, read)
+	for s, kvs := range more {
+		all[s] = slices.Concat(all[s], kvs)
+	}
+	return all
+}
+
+// hideSecrets returns the start of a command's output. It hides words that come from the values of
+// keys.
+func hideSecrets(out string, redactors ...redactor) string {
+	secrets := map[string]bool{}
+	for _, r := range redactors {
+		maps.Copy(secrets, r.secrets())
+	}
 	return word.ReplaceAllStringFunc(out[:min(len(out), 4<<10)], func(w string) string {
 		if containsSecret(w, secrets) {
 			return hidden

@@ -41,7 +41,7 @@ func TestErrorsDoNotQuoteValues(t *testing.T) {
 func TestACommandsOutputDoesNotQuoteValues(t *testing.T) {
 	read := map[span][]sdk.KV{{}: {{Value: []byte(`{"password": "hunter2"}`)}, {Value: []byte("s3cr3t-token\n")}, {Value: []byte("on")}}}
 	r := redactor{must.Get(parse("", `listen {{key "a"}}`)), read, []byte("listen aHVudGVyMg==")}
-	got := r.commandOutput(`listen: unknown "hunter2". on line 3: url/x_s3cr3t-token/x aHVudGVyMg==`)
+	got := hideSecrets(`listen: unknown "hunter2". on line 3: url/x_s3cr3t-token/x aHVudGVyMg==`, r)
 	if want := `listen: unknown "[value]". on line 3: url/[value]/x [value]==`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}

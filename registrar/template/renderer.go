@@ -31,7 +31,7 @@ type Config struct {
 	Registrar *registrar.Registrar
 	// StateDir, if set, is an existing directory for state that must survive a restart: the expired
 	// or failing instances that files still list, the reloads that are pending, and the files to
-	// restore after an offer.
+	// restore after an offer or a failed reload.
 	StateDir string
 	Logger   *slog.Logger
 }
@@ -123,8 +123,8 @@ func (r *Renderer) start(ctx context.Context, jobs []job) error {
 	r.workers.Store(&workers)
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var running sync.WaitGroup
-	for _, w := range workers {
-		running.Go(func() { w.run(ctx) })
+	for _, g := range groupByCommand(&r.cfg, workers) {
+		running.Go(func() { g.run(ctx) })
 	}
 	r.stop = func() {
 		cancel()

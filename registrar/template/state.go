@@ -57,6 +57,14 @@ type record struct {
 	LostOwner *ownerChange `json:"lost_owner,omitempty"`
 	// Committed is set only while the file may hold an offer, because it can contain secrets.
 	Committed *committedFile `json:"committed,omitempty"`
+	// Accepted is set only until the command has succeeded, because it can contain secrets.
+	Accepted *acceptedFile `json:"accepted,omitempty"`
+	// Rejected is set while the command rejects the template's output.
+	Rejected *rejection `json:"rejected,omitempty"`
+	// Edits holds the edits of the input that the command has not accepted, up to the revision
+	// KeysRev. Both are kept only for a file that shares its command.
+	Edits   []edit `json:"edits,omitempty"`
+	KeysRev int64  `json:"keys_rev,omitempty"`
 }
 
 func loadState(dir, dest string, logger *slog.Logger) *fileState {

@@ -27,6 +27,8 @@ type situation struct {
 	want string
 	// fallback, if set, is where the balancer goes when the wanted instances refuse connections.
 	fallback string
+	// notHTTP skips the balancer's HTTP transport, which chooses the port by the URL's scheme.
+	notHTTP bool
 }
 
 var situations = []situation{
@@ -51,6 +53,13 @@ var situations = []situation{
 	{name: "typo-standby", instances: "a priority=20; b", prepare: mistype("a b"), want: "b", fallback: "a"},
 	{name: "typo-tag", instances: "a; b tag=x", prepare: mistype("a b"), tag: "x", want: "b"},
 	{name: "typo-stays", instances: "a; b dc=eu status=CRITICAL", ctl: failOverToEU, prepare: mistype("a"), want: "a"},
+
+	{name: "metrics-port", instances: "a ports=admin:9000,grpc:9090,http:8080,metrics:9100; b", want: "a b"},
+	{name: "only-port", instances: "a ports=web:8081", want: "a:8081"},
+	{name: "both-protocols", instances: "a ports=http:8443/udp,http:8080", want: "a"},
+	{name: "database", instances: "a ports=admin:9000,metrics:9100,pg:5432", want: "a:5432", notHTTP: true},
+	{name: "rpc", instances: "a ports=api:9000,grpc:9090; b ports=http:80,rpc:8080", want: "a:9090 b", notHTTP: true},
+	{name: "dotted-tag", instances: "a tag=v1.2; b", tag: "v1.2", want: "a"},
 
 	{name: "no-policy", instances: "a status=CRITICAL; b dc=eu", want: ""},
 	{name: "stays-local", instances: "a; b dc=eu", ctl: failOverToEU, want: "a"},
@@ -103,6 +112,7 @@ type lookupReader struct {
 // the others. The last reader makes the balancer avoid instances.
 func (s *lookupSite) readers() []lookupReader {
 	alike := func(c situation) (string, bool) { return c.want, true }
+	overHTTP := func(c situation) (string, bool) { return c.want, !c.notHTTP }
 	untagged := func(c situation) (string, bool) { return c.want, c.tag == "" }
 	withoutPorts := func(c situation) (string, bool) { return portSuffix.ReplaceAllString(c.want, ""), true }
 	localOnly := func(c situation) (string, bool) {
@@ -114,15 +124,15 @@ func (s *lookupSite) readers() []lookupReader {
 	return []lookupReader{
 		{"the member's A records", addressRecordsAt(s.us.DNS), withoutPorts},
 		{"the member's SRV records", srvRecordsAt(s.us.DNS), alike},
-		{"the member's HTTP API", s.httpLookupAt(s.us.Client), withoutPorts},
+		{"the member's HTTP API", s.httpLookupAt(s.us.Client), alike},
 		{"the agent's A records", addressRecordsAt(s.agent.dns), withoutPorts},
 		{"the agent's SRV records", srvRecordsAt(s.agent.dns), alike},
-		{"the agent's HTTP API", s.httpLookupAt(s.agent.http), withoutPorts},
+		{"the agent's HTTP API", s.httpLookupAt(s.agent.http), alike},
 		{"Consul's API with ?failover", s.consulLookup("&failover"), alike},
 		{"Consul's API", s.consulLookup(""), localOnly},
 		{"a template", s.readTemplate, alike},
 		{"balance.Lookup", s.goLookup, alike},
-		{"the balancer", func(c situation) ([]string, error) { return s.balance(c, "") }, alike},
+		{"the balancer", func(c situation) ([]string, error) { return s.balance(c, "") }, overHTTP},
 		{"Python", s.scriptLookup("python3", "-B", "-c", pythonLookups), untagged},
 		{"Node", s.scriptLookup("node", "--input-type=module", "-e", nodeLookups), untagged},
 		{"the balancer's fallback", func(c situation) ([]string, error) { return s.balance(c, c.want) }, fallback},

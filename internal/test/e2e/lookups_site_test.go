@@ -199,11 +199,16 @@ func (s *lookupSite) getJSON(url string, into any) error {
 func (s *lookupSite) httpLookupAt(server string) func(situation) ([]string, error) {
 	return func(c situation) (found []string, _ error) {
 		var answer struct {
-			Instances []struct{ Endpoints []struct{ Addr string } }
+			Instances []struct {
+				Endpoints []struct {
+					Addr string
+					Port int
+				}
+			}
 		}
 		err := s.getJSON(server+"/v1/services/"+c.name+c.tagParameter("?"), &answer)
 		for _, i := range answer.Instances {
-			found = append(found, i.Endpoints[0].Addr)
+			found = append(found, net.JoinHostPort(i.Endpoints[0].Addr, strconv.Itoa(i.Endpoints[0].Port)))
 		}
 		return found, err
 	}

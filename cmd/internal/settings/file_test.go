@@ -163,6 +163,7 @@ func TestUsualRolesArePrintedWithTheirPurpose(t *testing.T) {
 		{"for: operator", "write: [pager/]"},
 		{"for: viewer", "prefix: [docs/]"},
 		{"for: metrics", "publish: [c/]"},
+		{"publish: [c/]"},
 	} {
 		f := must.Have(Parse(framed("roles:\n  r:" + want.block())))(t)
 		if got := printRole(f.roles["r"]); got != want.block() {

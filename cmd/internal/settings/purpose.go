@@ -65,6 +65,9 @@ func (p Purpose) Expand(role string) (r Prefixes, err error) {
 		r.Read = append(r.Read, prefix, configrecord.Offers+prefix)
 		r.Write = append(r.Write, configrecord.Reports+prefix)
 	}
+	if len(p.Publish) > 0 { // the readers' instances can veto a rollout
+		r.Read = append(r.Read, MissingFrom(lookupPrefixes(), r.Read)...)
+	}
 	for _, prefix := range p.Publish {
 		r.Read = append(r.Read, configrecord.Reports+prefix)
 		r.Write = append(r.Write, prefix, configrecord.Offers+prefix)
@@ -72,8 +75,11 @@ func (p Purpose) Expand(role string) (r Prefixes, err error) {
 	return r, nil
 }
 
+// lookupPrefixes returns what a role must read to look up services.
+func lookupPrefixes() []string { return []string{keyspace.Registry, keyspace.Replicas} }
+
 func (p Purpose) expandFor(role string) (Prefixes, error) {
-	r := Prefixes{Read: []string{keyspace.Registry, keyspace.Replicas}}
+	r := Prefixes{Read: lookupPrefixes()}
 	switch {
 	case !slices.Contains(Purposes(), p.For):
 		return r, errors.New("specify the role's purpose with --for app, viewer, metrics, operator or auditor")
@@ -95,6 +101,11 @@ func (p Purpose) expandFor(role string) (Prefixes, error) {
 		r.Read = []string{""}
 	case p.For == "viewer":
 		r.Read = append([]string{keyspace.Root, keyspace.DNSRecords}, p.Prefixes...)
+		for _, prefix := range p.Prefixes {
+			if configrecord.CheckKey(prefix) == nil { // "app#" would cover the reports of "app"
+				r.Read = append(r.Read, configrecord.Offers+prefix, configrecord.Reports+prefix)
+			}
+		}
 	case len(p.Prefixes) == 0:
 		r.Write = []string{role + "/"}
 	default:

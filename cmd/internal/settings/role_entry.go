@@ -181,7 +181,8 @@ func inferPurpose(p permissions) (purpose Purpose, rest permissions) {
 	}
 	for _, kind := range []string{"app", "viewer"} {
 		for _, r := range rest.ranges() {
-			isOwn := strings.HasPrefix(r.key, keyspace.Root) || r.key == keyspace.DNSRecords
+			isOwn := strings.HasPrefix(r.key, keyspace.Root) || r.key == keyspace.DNSRecords ||
+				strings.HasPrefix(r.key, configrecord.Root)
 			if !isOwn && r == prefixRange(r.key) && take(Purpose{For: kind, Prefixes: []string{r.key}}) {
 				purpose.For, purpose.Prefixes = kind, append(purpose.Prefixes, r.key)
 			}

@@ -39,7 +39,7 @@ the key with a plain get or watch are not listed.`,
 
 		s, err := v.readSetting(ctx, args[0])
 		if errors.Is(err, sdk.ErrPermissionDenied) {
-			err = withHint(exitError, err, "grant it with 'role set ROLE --keep --config PREFIX'")
+			err = withHint(exitError, err, "grant it with 'role set ROLE --keep --for viewer --prefix PREFIX'")
 		}
 		newConcealer(v, s, nil).status(&s)
 		return configStatus{s.Key, inspect.DescribeSetting(s, time.Now())}, err

@@ -167,6 +167,7 @@ func TestOnlyAPublishersRoleChangesASetting(t *testing.T) {
 	r := newSettingRig(t)
 	for name, flags := range map[string]string{
 		"root": "", "reader": "--config app/", "ci": "--publish app/", "viewer": "--for viewer --prefix docs/",
+		"support": "--for viewer --prefix app/", "near": "--for viewer --prefix app/k#",
 	} {
 		r.run("", "role add "+name+" "+flags, 0, "!Warning")
 		r.run("", "user add "+name+":pw", 0)
@@ -186,6 +187,9 @@ func TestOnlyAPublishersRoleChangesASetting(t *testing.T) {
 	r.run("", "put "+configrecord.OfferKey("app/k")+" x --user reader:pw", exitError, "permission denied")
 	r.run("", "config status app/k --user viewer:pw", exitError, "permission denied")
 	r.run("", "config status app/k --user reader:pw", 0, "h1 shop")
+	r.run("", "config status app/k --user support:pw", 0, "h1 shop")
+	r.run("", "put "+configrecord.ReportPrefix("app/k")+"x x --user support:pw", exitError, "permission denied")
+	r.run("", "get --prefix "+configrecord.ReportPrefix("app/k")+" --user near:pw", exitError, "permission denied")
 	r.run("new", publishAtOnce+" --user ci:pw", 0, "Published")
 }
 
@@ -198,7 +202,7 @@ func TestGrantsForSettingsAreAddedAndReplacedLikeOthers(t *testing.T) {
 	r.run("", "role set app --for app", 0, "- write _muster/config/readers/conf/")
 
 	r.run("", "role add both --config app/", 0)
-	r.run("", "role set both --keep --publish app/", 0, "!+ read ")
+	r.run("", "role set both --keep --publish app/", 0, "+ read /muster/", "!+ read app/", "!+ read _muster")
 	r.run("", "role set both --config app/ --publish app/", 0, "unchanged")
 	for _, flag := range []string{"--publish=/", "--config=_", "--config=a#", "--config="} {
 		r.run("", "role add wide "+flag, exitArgs)

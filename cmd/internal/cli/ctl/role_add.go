@@ -26,7 +26,8 @@ func roleAddCommand(g *globals) *cobra.Command {
 
   --for app       look up all services, register the --services, and use the
                   keys, locks and queues under --prefix (default: ROLE/)
-  --for viewer    read all keys, or only the registry and those under --prefix
+  --for viewer    read all keys, or only the registry and those under --prefix,
+                  with their rollouts
   --for metrics   look up all services, as a scraper does to find its targets
   --for operator  diagnose, drain and resume services and hosts, and forget
                   vanished services
@@ -36,7 +37,8 @@ func roleAddCommand(g *globals) *cobra.Command {
 These grants for 'config publish' work with or without --for:
 
   --config PREFIX   read the settings under PREFIX, and try offered values
-  --publish PREFIX  write and publish those settings, as a CI job does
+  --publish PREFIX  write and publish those settings, as a CI job does, and
+                    look up all services
 
 The result is an ordinary role with exactly these rights. With these flags, the command prints
 "created", "changed" or "unchanged". It fails if the role already has any other right, as after

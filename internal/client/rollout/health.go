@@ -12,6 +12,9 @@ import (
 // CheckDelay outlasts the 35 s that a health check with default settings may need to fail.
 const CheckDelay = 40 * time.Second
 
+// maxWarmUp is how long a check may fail within a stage, however short the pause.
+const maxWarmUp = 25 * time.Second
+
 // pollsPerPause limits the calls of [Options.Failures], each of which reads whole services.
 const pollsPerPause = 40
 
@@ -77,12 +80,13 @@ func (p *planner) mayVetoEarly(s Status) bool {
 	})
 }
 
-// noteFailures fails the rollout if one check has been in every poll for a quarter of a pause.
+// noteFailures fails the rollout if one check has been in every poll for longer than a warm-up
+// and a quarter of a pause.
 func (p *planner) noteFailures(failures map[string]string, now time.Time) {
 	since := make(map[string]time.Time, len(failures))
 	for _, check := range slices.Sorted(maps.Keys(failures)) {
 		since[check] = cmp.Or(p.health.failingSince[check], now)
-		if now.Sub(since[check]) > p.Pause/4 {
+		if now.Sub(since[check]) > max(maxWarmUp, p.Pause/4) {
 			p.failure = cmp.Or(p.failure, failures[check]+lastingRemedy)
 		}
 	}

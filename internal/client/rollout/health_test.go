@@ -9,17 +9,18 @@ import (
 )
 
 func TestAFailureVetoesEarlyOnlyIfItLasts(t *testing.T) {
-	// Each letter is the check that fails in one second. A dot is none, and "!" an outage of the cluster.
+	// Each letter is the check that fails in one of the polls, two seconds apart.
+	// A dot is none, and "!" an outage of the cluster.
 	for polls, want := range map[string]string{
-		"..aaaaaaaaaaaa":     "a" + lastingRemedy,
-		"..aaa.............": "",
-		"aaaaaaaa.aaaaaaaa":  "",
-		"aaaaaaaabbbbbbbb":   "",
-		"aaaaaaaa!aaaaaaaa":  "",
+		"..aaaaaaaaaaaaaa":  "a" + lastingRemedy,
+		"..aaaaaaaaaaaaa..": "", // a warm-up
+		"aaaaaaaa.aaaaaaaa": "",
+		"aaaaaaaabbbbbbbb":  "",
+		"aaaaaaaa!aaaaaaaa": "",
 	} {
 		p := planner{Options: Options{Pause: CheckDelay}}
-		for second, check := range strings.Split(polls, "") {
-			switch now := time.Unix(int64(second), 0); check {
+		for i, check := range strings.Split(polls, "") {
+			switch now := time.Unix(int64(2*i), 0); check {
 			case "!":
 				p.noteOutage()
 			case ".":
@@ -30,6 +31,16 @@ func TestAFailureVetoesEarlyOnlyIfItLasts(t *testing.T) {
 		}
 		if p.failure != want {
 			t.Errorf("%s: got the failure %q, want %q", polls, p.failure, want)
+		}
+	}
+}
+
+func TestALongPauseToleratesALongerWarmUp(t *testing.T) {
+	p := planner{Options: Options{Pause: 200 * time.Second}}
+	for _, second := range []int64{1, 51, 52} {
+		p.noteFailures(map[string]string{"a": "a"}, time.Unix(second, 0))
+		if failed := p.failure != ""; failed != (second == 52) {
+			t.Errorf("at second %d: got the failure %q", second, p.failure)
 		}
 	}
 }

@@ -89,10 +89,11 @@ func TestOnlyAConfirmedFailureEndsAPauseEarly(t *testing.T) {
 			// A publisher asks for confirmation when the pause is over, and the withdrawal keeps that mark.
 			s, err := rollout.Read(t.Context(), r.client, "app/k")
 			r.check(err)
-			r.resume("--pause 4s", "web.default/one")
+			c := r.start("new", "config publish app/k - --service web --pause 35s")
 			if got := !r.pauseEnded(s); got != early {
 				t.Errorf("got an early veto = %v, want %v", got, early)
 			}
+			r.expect(c, exitError, "web.default/one", "offered to 1 reader")
 		})
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/client/announced"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
@@ -82,6 +83,8 @@ type Announcement struct {
 //
 // A process that starts later with the same ID takes the record over. If the earlier one still runs,
 // it logs a warning with [slog.Default], and registers again once the ID is free.
+//
+// The instance's health can veto a value that `muster ctl config publish` offers to this process.
 func Announce(ctx context.Context, c *sdk.Client, in Instance, opts ...sdk.SessionOption) (*Announcement, error) {
 	a := &Announcement{client: c, store: persistentStore{c}}
 	a.opts = append([]sdk.SessionOption{sdk.WithTTL(announceTTL)}, opts...)
@@ -112,6 +115,11 @@ func (a *Announcement) start(ctx context.Context, in registry.Instance) error {
 		return fmt.Errorf("announce %s: %w", a.ref, err) // fail before a lease is granted
 	}
 	a.ctx, a.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	context.AfterFunc(a.ctx, func() {
+		a.mu.Lock() // so that a registration in progress cannot undo this
+		defer a.mu.Unlock()
+		announced.Remove(a)
+	})
 	if a.term != nil {
 		go a.withdrawAtEnd()
 	}
@@ -314,6 +322,9 @@ func (a *Announcement) register(ctx context.Context) (s *sdk.Session, rev int64,
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.mu.written = version
+	if a.ctx.Err() == nil {
+		announced.Set(a, r.Header.ClusterID, announced.Name(a.ref.NS, a.ref.Svc, a.ref.ID))
+	}
 	return s, r.Header.Revision, nil
 }
 
@@ -344,6 +355,7 @@ func (a *Announcement) logDisplacement(ctx context.Context, err error) {
 	switch {
 	case errors.Is(err, ErrConflict) && a.registered && !a.displaced:
 		a.displaced = true
+		announced.Remove(a)
 		slog.WarnContext(ctx, "discovery: this process gets no traffic, because another has registered with its ID",
 			"instance", a.ref.String(), "err", err)
 	case err == nil:

@@ -37,6 +37,9 @@ const background = new WeakSet()
 /** The readers of settings that have not left. @type {Set<ConfigReader>} */
 const readers = new Set()
 
+/** This process's registrations, through any client. @type {Set<Registration>} */
+const registrations = new Set()
+
 /** @typedef {{ token: string, revision: number, lease: string, ttl: number }} Grant */
 /** @typedef {{ instances: { endpoints?: { name?: string, addr: string, port: number }[] }[] }} Service */
 /** @typedef {{ body?: unknown, timeout?: number, signal?: AbortSignal }} RequestOptions */
@@ -237,8 +240,12 @@ export class Client {
     }
 
     const refreshing = repeat(await refresh(true), refresh, done.signal)
+    registrations.add(registration)
+    wakeReaders()
     return async () => {
       done.abort()
+      registrations.delete(registration)
+      wakeReaders()
       await this.#release(service, async (timeout) => {
         const deadline = now() + timeout
         // A running refresh may create the entry.
@@ -458,9 +465,11 @@ export class Client {
     const [key, offer, report] = reader.records // the report is deleted if its lease expires
     while (!reader.signal.aborted) {
       try {
+        const woken = new Promise((resolve) => (reader.wake = () => resolve(undefined)))
         const revision = await this.#retry(() => reader.answer(), 0, reader.signal)
         reader.warning = ''
-        await this.#awaitChange([key, offer, { ...report, filters: ['NOPUT'] }], revision, WAIT, reader.signal)
+        const watches = [key, offer, { ...report, filters: ['NOPUT'] }]
+        await Promise.race([woken, this.#awaitChange(watches, revision, WAIT, reader.signal)])
       } catch (error) {
         if (!reader.signal.aborted) await this.#followKeyAlone(reader, error)
       }
@@ -727,6 +736,7 @@ class Registration {
   constructor(client, service, instance, addr, port, { check, ttl, ...fields }) {
     this.client = client
     this.check = Boolean(check)
+    this.name = `${service}/${instance}` // in the registry
     this.path = `/v1/services/${quote(service)}/instances/${quote(instance)}`
     /** @type {Record<string, unknown>} */
     this.body = { endpoints: [{ name: 'http', addr, port }], ttl, ...fields }
@@ -754,7 +764,9 @@ class Registration {
           this.warned = true
         }
         if (owner === 'nobody') {
-          await this.client.request('PUT', this.agentPath, { body: this.definition, timeout })
+          const stored = await this.client.request('PUT', this.agentPath, { body: this.definition, timeout })
+          this.name = `${stored.service}.${stored.namespace}/${stored.instance}`
+          wakeReaders()
           this.defined = true
         }
         return VERIFY_EVERY
@@ -819,6 +831,8 @@ class ConfigReader {
   lease = ''
   warning = ''
   report = {}
+  /** Makes the reader report again. */
+  wake = () => {}
   /** Whether a rollout that tolerates exits has asked this reader. */
   mayExit = false
   /** Sends a put while the program exits. @type {((body: object) => void) | undefined} */
@@ -888,7 +902,7 @@ class ConfigReader {
     this.mayExit = step > 0 && Boolean(offer?.exits)
     await this.select(offered, stored)
     const errors = { refusal: this.rejected.get(offered.id), error: this.rejected.get(stored.id) }
-    this.report = { ...this.identity, using: this.inUse.revision, step, successor: true, ...errors }
+    this.report = { ...this.identity, using: this.inUse.revision, step, successor: true, ...errors, instances: ownInstances() }
     const report = encode(JSON.stringify(this.report))
     if (own?.value !== report || own.lease !== this.lease) await this.write(report, own?.mod_revision)
     return BigInt(header.revision)
@@ -957,6 +971,16 @@ class ConfigReader {
     if (warning !== this.warning && !this.signal.aborted) warn(`the reader of ${this.key} ${warning}`)
     this.warning = warning
   }
+}
+
+/** Returns the names of the instances whose health can veto a value that is offered to this process, if any. */
+function ownInstances() {
+  const names = [...(process.env.MUSTER_INSTANCES?.match(/\S+/g) ?? []), ...[...registrations].map((r) => r.name)]
+  return [...new Set(names)].sort().join(' ') || undefined
+}
+
+function wakeReaders() {
+  for (const reader of readers) reader.wake()
 }
 
 /**

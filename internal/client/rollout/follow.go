@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/ctxutil"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/client/announced"
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
 	"github.com/musterhq/muster/sdk"
 )
@@ -37,7 +38,8 @@ type ReaderConfig struct {
 	Logger        *slog.Logger
 
 	// Select puts a value of the view into use, by the rule of [configrecord.Selector], and returns
-	// the report. Follow adds the version, host and program. The lease is renewed while it runs.
+	// the report. Follow adds the version, host, program and instances. The lease is renewed while
+	// it runs.
 	Select func(configrecord.View) configrecord.Report
 	// Retry, if set, receives a signal when Select would return another report.
 	Retry <-chan struct{}
@@ -81,6 +83,7 @@ func Follow(ctx context.Context, cfg ReaderConfig) error {
 		f.leave(ctx)
 	}()
 
+	defer announced.Notify(f.wake)()
 	workers.Go(func() { f.renew(ctx) })
 	workers.Go(func() { f.watch(ctx, f.Key) })
 	f.watchRecords = sync.OnceFunc(func() {
@@ -167,7 +170,9 @@ func (f *follower) refresh(ctx context.Context) error {
 		previous = reports[0]
 	}
 	view.Rank = previous.CreateRevision
-	return f.writeReport(ctx, f.Select(view), previous)
+	report := f.Select(view)
+	report.Instances = announced.Names(view.Cluster)
+	return f.writeReport(ctx, report, previous)
 }
 
 // readKey returns the stored value, which is zero after an error.

@@ -22,6 +22,9 @@ func admitJoiners(s Status, o configrecord.Offer) configrecord.Offer {
 	return o
 }
 
+// IsBystander reports whether the rollout in progress lets r leave.
+func (s Status) IsBystander(r Reader) bool { return isBystander(s.Offer, r) }
+
 // isBystander reports whether r is free to leave. Once admitted, it must answer and may refuse.
 func isBystander(o *configrecord.Offer, r Reader) bool {
 	return o.Scope != nil && r.Rank > o.ID && !slices.Contains(o.Scope.Programs, r.Program) && !isSuccessor(o, r)

@@ -52,8 +52,11 @@ type Options struct {
 	// together, in one last pause.
 	Health func(ctx context.Context, offered int64) (Verdict, error)
 	// Failures, if set, is polled while the rollout waits. It maps each check that is known to fail to
-	// the reason for a veto, which applies once the failure has lasted a quarter of a pause.
+	// the reason for a veto, which applies once the failure has lasted 25 s and a quarter of a pause.
 	Failures func(ctx context.Context, offered int64) (map[string]string, error)
+	// Observe, if set, is called with each status of a healthy rollout, before the next move is planned.
+	// It may set Health and Failures, and lengthen Pause. Its errors count as those of Health.
+	Observe func(context.Context, Status, *Options) error
 	// Progress, if set, is called with each status that is read, several times a second.
 	Progress func(Status)
 	// Retrying, if set, is called with each transient error.
@@ -117,7 +120,9 @@ func drive(ctx context.Context, c *sdk.Client, key string, p *planner) (Result, 
 			if p.Progress != nil {
 				p.Progress(s)
 			}
-			a = p.next(s, time.Now())
+			if p.observe(ctx, s) {
+				a = p.next(s, time.Now())
+			}
 		}
 
 		switch a.verb {
@@ -153,23 +158,37 @@ func drive(ctx context.Context, c *sdk.Client, key string, p *planner) (Result, 
 	}
 }
 
-// askHealth passes a verdict of Options.Health to the planner. Health that cannot be read fails the
-// rollout, unless the error is transient.
+// askHealth passes a verdict of Options.Health to the planner.
 func (p *planner) askHealth(ctx context.Context, o *configrecord.Offer) {
-	verdict, err := p.Health(ctx, o.ID)
+	if verdict, err := p.Health(ctx, o.ID); p.noteHealthError(ctx, err) && err == nil {
+		p.noteHealth(verdict, o.Step, time.Now())
+	}
+}
+
+// observe passes s to Options.Observe, and reports whether the planner may act on s.
+func (p *planner) observe(ctx context.Context, s Status) bool {
+	if p.Observe == nil || s.Offer == nil || s.Offer.Failure != "" || p.failure != "" {
+		return true
+	}
+	return p.noteHealthError(ctx, p.Observe(ctx, s, &p.Options))
+}
+
+// noteHealthError fails the rollout if health cannot be read, and returns false instead if the read
+// must be repeated. err may be nil.
+func (p *planner) noteHealthError(ctx context.Context, err error) bool {
 	switch {
 	case ctx.Err() != nil:
-		return
+		return false
 	case isTransient(err):
 		if p.Retrying != nil {
 			p.Retrying(err)
 		}
 		p.noteOutage()
-		return
+		return false
 	case err != nil:
-		verdict = Verdict{Veto: "health could not be checked: " + err.Error()}
+		p.failure = cmp.Or(p.failure, "health could not be checked: "+err.Error())
 	}
-	p.noteHealth(verdict, o.Step, time.Now())
+	return true
 }
 
 // qualify marks err with sdk.ErrUnknownOutcome, unless the commit of the given step is known to

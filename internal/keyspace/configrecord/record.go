@@ -158,6 +158,8 @@ type Report struct {
 	Version int    `json:"v"`
 	Host    string `json:"host"`
 	Program string `json:"program"`
+	// Instances names the reader's own instances as SERVICE[.NAMESPACE]/ID, separated by spaces.
+	Instances string `json:"instances,omitempty"`
 	// Using is the [Value.Revision] of the value in use, or 0 if there is none.
 	Using int64 `json:"using"`
 	// Step is the [Offer.Step] that the report answers, or 0.

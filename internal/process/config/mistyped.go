@@ -85,7 +85,7 @@ func CheckDaemon(fs *pflag.FlagSet, prefixes ...string) error {
 }
 
 var (
-	forClients = regexp.MustCompile(`^(MUSTER_(ENDPOINTS|CACERT|CERT|KEYS?|USER|PASSWORD_FILE|HTTP_TOKEN|` +
+	forClients = regexp.MustCompile(`^(MUSTER_(ENDPOINTS|CACERT|CERT|KEYS?|USER|PASSWORD_FILE|HTTP_TOKEN|INSTANCES|` +
 		`LOCK_TOKEN|ITEM(_ID|_TOKEN|_ATTEMPT)?|MESSAGE_SEQ|REGISTRAR_(URL|SOCKET))|ETCD_LOCK_(KEY|REV)|` +
 		`ETCD_WATCH_(ACTION|EVENT_TYPE|KEY|MODIFIED_INDEX|REVISION|VALUE))$`)
 	serviceLink = regexp.MustCompile(`_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_[A-Z]+)?)$`)

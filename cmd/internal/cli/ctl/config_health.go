@@ -18,8 +18,9 @@ import (
 
 var errServiceUnreadable = errors.New("cannot read the service")
 
-// serviceHealth judges a rollout's stages by the instances of some services. It takes the earlier
-// state from the store's history, so a resumed rollout notices harm that was done meanwhile.
+// serviceHealth judges a rollout's stages by the readers' own instances, and by all instances of
+// some services. It takes the earlier state from the store's history, so a resumed rollout notices
+// harm that was done meanwhile.
 type serviceHealth struct {
 	services []registry.Ref // without IDs
 	client   *sdk.Client
@@ -27,10 +28,16 @@ type serviceHealth struct {
 	timeout  time.Duration // of each request
 	// allowExits lets fewer than half of a service's instances leave without a drain.
 	allowExits bool
+	fixedPause bool // --pause is set
 
-	// healthy holds the instances that were healthy at the revision offered.
 	offered int64
+	own     ownInstances
+	// healthy holds the instances that were healthy at the revision offered or, for a reader's own,
+	// when that got the value.
 	healthy map[registry.Ref]sighting
+	// original holds the instances that were healthy when their service was first watched, including
+	// those that cannot veto.
+	original map[registry.Ref]bool
 	// watched holds the last sighting of each instance that has been healthy since then.
 	watched map[registry.Ref]sighting
 	outages map[registry.Ref]outages
@@ -89,6 +96,8 @@ func instanceName(ref registry.Ref) string {
 	return fmt.Sprintf("the instance %s.%s/%s", ref.Svc, ref.NS, ref.ID)
 }
 
+func compareRefs(a, b registry.Ref) int { return cmp.Compare(a.String(), b.String()) }
+
 func (s sighting) healthy() bool {
 	return s.status == registry.StatusPassing || s.status == registry.StatusWarning
 }
@@ -109,13 +118,17 @@ func newServiceHealth(names []string) (*serviceHealth, error) {
 	return &h, nil
 }
 
-// open lets the services veto a rollout with the given options, and sets their default pause. It
+// open lets instances veto a rollout with the given options, and sets their default pause. It
 // refuses a service that is unknown or unreadable. offer is the rollout in progress, or nil.
 func (h *serviceHealth) open(ctx context.Context, v *invocation, offer *configrecord.Offer, o *rollout.Options) error {
-	o.Health, o.Failures = h.judge, h.failures
+	o.Observe, h.fixedPause = h.follow, v.cmd.Flags().Changed("pause")
 	h.client, h.timeout, h.allowExits = v.client, v.g.commandTimeout, o.AllowExits
 	h.registry = registry.New(registry.Config{Store: v.client, Workers: true})
+	if len(h.services) == 0 {
+		return nil
+	}
 
+	o.Health, o.Failures = h.judge, h.failures
 	var timings []serviceTiming
 	for _, service := range h.services {
 		name := service.Svc + "." + service.NS
@@ -146,13 +159,28 @@ func (h *serviceHealth) open(ctx context.Context, v *invocation, offer *configre
 		}
 	}
 
-	if !v.cmd.Flags().Changed("pause") {
+	if !h.fixedPause {
 		o.Pause = defaultPause(timings)
 	}
 	for _, t := range timings {
 		t.explain(v, o.Pause)
 	}
 	return nil
+}
+
+// previewReaders fails if a reader's own instance is unreadable, and otherwise says which of their
+// checks can veto. pause is that of a stage without such checks.
+func (h *serviceHealth) previewReaders(
+	ctx context.Context, v *invocation, readers []rollout.Reader, pause time.Duration,
+) error {
+	timings, err := h.timingsOf(ctx, instancesOf(readers...))
+	if !h.fixedPause {
+		pause = max(pause, defaultPause(timings))
+	}
+	for _, t := range timings {
+		t.explain(v, pause)
+	}
+	return err
 }
 
 // failures implements [rollout.Options.Failures]. It leaves out what an ordinary restart causes:
@@ -179,7 +207,7 @@ func (h *serviceHealth) judge(ctx context.Context, offered int64) (rollout.Verdi
 	}
 	for ref, s := range current {
 		last, ok := h.watched[ref]
-		if ok {
+		if ok && !h.own.free[ref] {
 			if err := h.countOutages(ctx, ref, last, s); err != nil {
 				return rollout.Verdict{}, err
 			}
@@ -191,9 +219,11 @@ func (h *serviceHealth) judge(ctx context.Context, offered int64) (rollout.Verdi
 
 	var verdict rollout.Verdict
 	var left []departure
-	byName := func(a, b registry.Ref) int { return cmp.Compare(a.String(), b.String()) }
-	for _, ref := range slices.SortedFunc(maps.Keys(h.watched), byName) {
+	for _, ref := range slices.SortedFunc(maps.Keys(h.watched), compareRefs) {
 		s, present := current[ref]
+		if !present && h.own.free[ref] {
+			continue // it is free to leave
+		}
 		if !present {
 			if s, err = h.lastSighting(ctx, ref); err != nil {
 				return rollout.Verdict{}, err
@@ -231,22 +261,47 @@ func (h *serviceHealth) judge(ctx context.Context, offered int64) (rollout.Verdi
 	return verdict, nil
 }
 
-// observe returns the current instances. For a new offer, it first watches those that were healthy at
-// the offer. If that has been compacted, any present instance may have been.
+// observe returns the current instances that may veto.
 func (h *serviceHealth) observe(ctx context.Context, offered int64) (map[registry.Ref]sighting, error) {
-	if offered != h.offered {
-		instances, err := h.list(ctx, offered, h.services...)
-		maps.DeleteFunc(instances, func(_ registry.Ref, s sighting) bool { return !s.healthy() })
-		if errors.Is(err, sdk.ErrCompacted) {
-			instances, err = h.list(ctx, 0, h.services...)
-		}
-		if err != nil {
-			return nil, err
-		}
-		h.offered, h.healthy, h.watched = offered, instances, maps.Clone(instances)
-		h.outages = make(map[registry.Ref]outages)
+	if err := h.begin(ctx, offered); err != nil {
+		return nil, err
 	}
-	return h.list(ctx, 0, h.services...)
+
+	instances, err := h.list(ctx, 0, slices.Concat(h.services, h.otherServices(h.own.trying))...)
+	maps.DeleteFunc(instances, func(ref registry.Ref, _ sighting) bool { return !h.mayVeto(ref) })
+	return instances, err
+}
+
+// begin starts afresh if the offer is new, and watches the services' instances that were healthy then.
+func (h *serviceHealth) begin(ctx context.Context, offered int64) error {
+	if offered == h.offered {
+		return nil
+	}
+	instances, err := h.healthyAt(ctx, offered, h.services)
+	if err != nil {
+		return err
+	}
+
+	h.offered, h.healthy, h.watched = offered, instances, maps.Clone(instances)
+	h.outages, h.original = make(map[registry.Ref]outages), make(map[registry.Ref]bool)
+	h.own = newOwnInstances()
+	for ref := range instances {
+		h.original[ref] = true
+	}
+	return nil
+}
+
+// healthyAt returns the instances that were healthy at a revision. If that has been compacted, any
+// present instance may have been.
+func (h *serviceHealth) healthyAt(
+	ctx context.Context, revision int64, services []registry.Ref,
+) (map[registry.Ref]sighting, error) {
+	instances, err := h.list(ctx, revision, services...)
+	if errors.Is(err, sdk.ErrCompacted) {
+		return h.list(ctx, 0, services...)
+	}
+	maps.DeleteFunc(instances, func(_ registry.Ref, s sighting) bool { return !s.healthy() })
+	return instances, err
 }
 
 // lastSighting returns the state of a watched instance just before its removal, or the last one

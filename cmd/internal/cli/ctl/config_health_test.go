@@ -138,10 +138,12 @@ func (r settingRig) leaseOf(a *discovery.Announcement) int64 {
 
 func TestAnUnreadableServiceIsRefusedBeforeTheOffer(t *testing.T) {
 	r := newSettingRig(t)
-	for name, flags := range map[string]string{
-		"root": "", "narrow": "--publish app/", "ci": "--publish app/ --for metrics",
-	} {
-		r.run("", "role add "+name+" "+flags, 0)
+	const withoutLookups = "--write app/ --write _muster/config/next/app/ --read _muster/config/readers/app/"
+	r.run("", "role add root", 0)
+	for name, flags := range map[string]string{"root": "", "narrow": withoutLookups, "ci": "--publish app/"} {
+		if flags != "" {
+			r.run("", "role set "+name+" "+flags, 0)
+		}
 		r.run("", "user add "+name+":pw", 0)
 		r.run("", "user grant-role "+name+" "+name, 0)
 	}
@@ -150,11 +152,17 @@ func TestAnUnreadableServiceIsRefusedBeforeTheOffer(t *testing.T) {
 	r.check(err)
 	t.Cleanup(func() { root.Close() })
 	r.client = root
-	r.follow(root, "h1")
-	r.announce("one")
+	r.ownReader("one", nil)
 
-	r.run("new", publishAtOnce+" --service web -w json --user narrow:pw", exitError, "not-started", "--for metrics")
+	const grant = "role set ROLE --keep --publish PREFIX"
+	r.run("new", publishAtOnce+" --service web -w json --user narrow:pw", exitError, "not-started", grant)
+	r.run("new", publishAtOnce+" -w json --user narrow:pw", exitError, "not-started", grant)
+	r.run("new", publishAtOnce+" --dry-run --user narrow:pw", 0, "could not publish")
+	r.run("old", publishAtOnce+" --user narrow:pw", 0, "already has this value")
 	r.run("new", publishAtOnce+" --service web --user ci:pw", 0, "Published")
+
+	r.run("", "role set narrow --keep --publish app/ --user root:pw", 0)
+	r.run("newer", publishAtOnce+" --user narrow:pw", 0, "Published")
 }
 
 func TestNoDiffHidesReadersErrors(t *testing.T) {

@@ -49,14 +49,13 @@ type departure struct {
 // judgeDepartures returns a veto if at least half of a service's instances have left. Replacements
 // count only if they have left too, since they would otherwise hide a value that ends every copy.
 func (h *serviceHealth) judgeDepartures(departures []departure) string {
-	serviceOf := func(ref registry.Ref) registry.Ref { return registry.Ref{NS: ref.NS, Svc: ref.Svc} }
 	total, left := make(map[registry.Ref]int), make(map[registry.Ref]int)
-	for ref := range h.healthy {
+	for ref := range h.original {
 		total[serviceOf(ref)]++
 	}
 	for _, d := range departures {
 		left[serviceOf(d.ref)]++
-		if _, ok := h.healthy[d.ref]; !ok {
+		if !h.original[d.ref] {
 			total[serviceOf(d.ref)]++
 		}
 	}

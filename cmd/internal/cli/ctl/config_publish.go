@@ -20,8 +20,9 @@ import (
 // A publication is one run of "config publish".
 type publication struct {
 	rolloutRun
-	dryRun   bool
-	services []string
+	dryRun     bool
+	allowEmpty bool
+	services   []string
 }
 
 func configPublishCommand(g *globals) *cobra.Command {
@@ -36,9 +37,10 @@ or stays silent, all return to the stored value. If FILE is -, read standard inp
 Unless the output is a terminal, it names the fields or lines that change, but has no values, and
 they are removed from readers' errors. --dry-run then shows the changed lines, and no others.
 
-With --service, they also return if a check of a healthy instance begins to warn or fail, or if the
-instance is gone without a drain or has failed twice. Readers that start later then get the value
-together, in one last pause. Without it, health is not checked.
+They also return if a check of a healthy instance begins to warn or fail, or if the instance is gone
+without a drain or has failed twice. This covers the instances of the readers that have the value, if
+they run under 'registrar run' or have registered themselves, and all instances of a --service. If
+any is watched, readers that start later get the value together, in one last pause.
 
 With --allow-exits, a Python or Node reader may exit with status 0. One reader of each program must
 still stay for a pause: if it exits, the newest copy started since the offer takes over. The value is
@@ -51,17 +53,19 @@ Progress goes to standard error. With -w json, the field "outcome" is published,
 withdrawn, superseded, not-started or unknown.
 
 Exit codes: 0 published, unchanged or previewed; 1 the rollout failed, or a put ended it, even with
-the same value; 3 the file is unreadable or too large; 75 another value is being published;
+the same value; 3 the file is unreadable, empty or too large; 75 another value is being published;
 130 and 143 interrupted.`,
-		Example: `  muster ctl config publish app/limits limits.json --service shop
+		Example: `  muster ctl config publish app/limits limits.json
+  muster ctl config publish nginx/limits limits.conf --service www
   render-limits | muster ctl config publish app/limits - --pause 1m -w json`,
 	}
 	f := cmd.Flags()
 	f.DurationVar(&p.options.Pause, "pause", 10*time.Second,
-		"how long each stage must use the value before the next; with --service, the default is "+
+		"how long each stage must use the value before the next; with checks or --service, the default is "+
 			rollout.CheckDelay.String()+", or longer for slow checks")
 	f.StringArrayVar(&p.services, "service", nil,
-		"let the health checks of this `service` veto each stage; may be repeated")
+		"let all instances of this `service` veto each stage, besides the readers' own; may be repeated")
+	f.BoolVar(&p.allowEmpty, "allow-empty", false, "publish the value even if it is empty")
 	f.BoolVar(&p.options.AllowExits, "allow-exits", false,
 		"tolerate readers that exit normally, such as recycled workers")
 	f.BoolVar(&p.options.ReplaceAbandoned, "replace-abandoned", false,
@@ -90,6 +94,14 @@ func (p *publication) publish(ctx context.Context, args []string) error {
 	if err != nil {
 		return withHint(exitInput, err, "nothing was offered")
 	}
+	if len(value) == 0 && !p.allowEmpty { // whatever produced it has probably failed
+		source := args[1]
+		if source == "-" {
+			source = "standard input"
+		}
+		return withHint(exitInput, fmt.Errorf("%s is empty", source),
+			"nothing was offered; to publish an empty value, add --allow-empty")
+	}
 	s, err := p.v.readSetting(ctx, args[0])
 	if err != nil {
 		return err
@@ -97,11 +109,17 @@ func (p *publication) publish(ctx context.Context, args []string) error {
 	if s.Stored.Revision == 0 {
 		return rollout.ErrNoKey
 	}
-	if len(p.services) > 0 {
-		if err := health.open(ctx, p.v, s.Offer, &p.options); err != nil {
+	if err := health.open(ctx, p.v, s.Offer, &p.options); err != nil {
+		return err
+	}
+	p.result.Services = p.services
+	if !bytes.Equal(s.Stored.Data, value) {
+		err := health.previewReaders(ctx, p.v, s.Readers, p.options.Pause)
+		if p.dryRun && errors.Is(err, errServiceUnreadable) { // a preview may use a narrower role
+			p.v.notef("Warning: this role could not publish the value: %s\n", message(err))
+		} else if err != nil {
 			return err
 		}
-		p.result.Services = p.services
 	}
 
 	p.conceal = newConcealer(p.v, s, value)
@@ -118,8 +136,9 @@ func (p *publication) publish(ctx context.Context, args []string) error {
 		p.result.Outcome = outcomePublished // drive replaces it after an error
 		if done.Unchanged {
 			p.result.Outcome = outcomeUnchanged
-		} else if err == nil && len(p.services) == 0 {
-			p.v.notef("Health was not checked. With --service NAME, a service's checks can veto each stage.\n")
+		} else if err == nil && len(p.services)+len(health.own.trying) == 0 {
+			p.v.notef("Health was not checked, because no reader names an instance. " +
+				"With --service NAME, a service's checks can veto each stage.\n")
 		}
 		return done, err
 	})
@@ -146,8 +165,7 @@ func (p *publication) showDiff(s rollout.Status, value []byte) {
 	}
 }
 
-// readOfferedValue reads the named file, or in if the name is "-". It refuses empty standard input,
-// which usually means that the previous command of a pipeline has failed.
+// readOfferedValue reads the named file, or in if the name is "-".
 func readOfferedValue(in io.Reader, name string) ([]byte, error) {
 	if name != "-" {
 		f, err := os.Open(name)
@@ -164,8 +182,6 @@ func readOfferedValue(in io.Reader, name string) ([]byte, error) {
 		return nil, err
 	case len(value) > configrecord.MaxValue:
 		return nil, fmt.Errorf("the value is too large: the limit is %d KiB", configrecord.MaxValue>>10)
-	case len(value) == 0 && name == "-":
-		return nil, errors.New("standard input is empty: to publish an empty value, name an empty file")
 	}
 	return value, nil
 }

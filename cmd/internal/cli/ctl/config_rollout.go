@@ -110,7 +110,7 @@ func outcomeOf(err error, offered bool) string {
 func (r *rolloutRun) addHint(err error) error {
 	switch {
 	case errors.Is(err, errServiceUnreadable):
-		return withHint(exitError, err, "let the role look up services with 'role set ROLE --keep --for metrics'")
+		return withHint(exitError, err, "let the role look up services with 'role set ROLE --keep --publish PREFIX'")
 	case errors.Is(err, sdk.ErrPermissionDenied):
 		return withHint(exitError, err, "grant it with 'role set ROLE --keep --publish PREFIX'")
 	case errors.Is(err, rollout.ErrNoKey):

@@ -56,7 +56,7 @@ func keepRegistered(ctx context.Context, s service) error {
 	reg, closeAgent, err := agent.OpenRegistrar(enrolling, s.cfg, s.logger, func(url string) (err error) {
 		// start the command first, so that nothing is registered if it fails
 		if len(s.command) > 0 {
-			cmd, err = startChild(s.command, childEnv(url, s.cfg.API.Unix))
+			cmd, err = startChild(s.command, withInstances(childEnv(url, s.cfg.API.Unix), s.cfg.Config))
 		}
 		return err
 	})

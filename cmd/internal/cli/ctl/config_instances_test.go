@@ -1,0 +1,149 @@
+package ctl
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/client/announced"
+	"github.com/musterhq/muster/internal/client/rollout"
+	"github.com/musterhq/muster/internal/keyspace/configrecord"
+	"github.com/musterhq/muster/sdk"
+)
+
+// ownReader starts the reader of a process that owns the instance web/id, and calls apply for
+// an offered value. It writes its own reports, because Go's readers name all instances of the test.
+func (r settingRig) ownReader(id string, apply func(*discovery.Announcement)) *discovery.Announcement {
+	ctx, a := r.t.Context(), r.announce(id)
+	lease, err := r.client.Grant(ctx, time.Hour)
+	r.check(err)
+	record := configrecord.ReportPrefix("app/k") + id
+	var selector configrecord.Selector
+	answer := func() {
+		s, err := rollout.Read(ctx, r.client, "app/k")
+		if err != nil {
+			return // the test has ended
+		}
+		view := configrecord.View{Cluster: s.Cluster, Stored: s.Stored, Offer: s.Offer}
+		for _, reader := range s.Readers {
+			if reader.Record == record {
+				view.Rank = reader.Rank
+			}
+		}
+		report := selector.Select(view, func(v configrecord.Value) error {
+			if v.Offered && apply != nil {
+				apply(a)
+			}
+			return nil
+		})
+		report.Host, report.Program, report.Instances = id, "shop", "malformed "+announced.Name("default", "web", id)
+		r.client.Put(ctx, record, report.Encode(), sdk.WithLease(lease.ID))
+	}
+
+	answer()
+	var reader sync.WaitGroup
+	r.t.Cleanup(reader.Wait)
+	reader.Go(func() {
+		for range r.client.Watch(ctx, configrecord.OfferKey("app/k"), sdk.WithCreatedNotify()) {
+			answer()
+		}
+	})
+	return a
+}
+
+func TestOnlyTheInstancesOfReadersWithTheValueVeto(t *testing.T) {
+	const critical = "web.default/one was healthy, and is now critical"
+	for name, c := range map[string]struct{ fails, leaves, flags, veto string }{
+		"its own":                    {fails: "one", veto: critical},
+		"one that has no reader":     {fails: "other"},
+		"one before its turn":        {fails: "two"},
+		"any of --service":           {fails: "other", flags: "--service web", veto: "other was healthy"},
+		"its own leaves":             {leaves: "one", veto: "one is gone without a drain"},
+		"a third of the instances":   {leaves: "one", flags: "--allow-exits"},
+		"one leaves before its turn": {leaves: "two"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newSettingRig(t)
+			var all sync.Map
+			all.Store("one", r.ownReader("one", func(*discovery.Announcement) {
+				if a, ok := all.Load(c.fails); ok {
+					r.setChecks(a.(*discovery.Announcement), "c")
+				}
+				if a, ok := all.Load(c.leaves); ok {
+					r.check(a.(*discovery.Announcement).Close(t.Context()))
+				}
+			}))
+			all.Store("two", r.ownReader("two", nil))
+			all.Store("other", r.announce("other"))
+
+			if c.veto == "" {
+				r.run("new", publishAtOnce+" "+c.flags, 0, "Published", "!not checked")
+			} else {
+				r.run("new", publishAtOnce+" "+c.flags, exitError, c.veto, "offered to 1 reader")
+			}
+		})
+	}
+}
+
+func TestThePauseIsLongerOnlyForAnInstanceWithChecks(t *testing.T) {
+	for checked, want := range map[string]int64{"one": 40, "two": 10, "other": 10} {
+		r := newSettingRig(t)
+		all := map[string]*discovery.Announcement{
+			"one": r.ownReader("one", nil), "two": r.ownReader("two", nil), "other": r.announce("other"),
+		}
+		r.setChecks(all[checked], "p")
+
+		began := time.Now().Unix()
+		c := r.start("new", "config publish app/k -")
+		if !c.err.wait("1 of 2 readers") {
+			t.Fatalf("the rollout did not begin: %s", c.err)
+		}
+		s, err := rollout.Read(t.Context(), r.client, "app/k")
+		r.check(err)
+		if due := s.Offer.Due; due < began+want || due > time.Now().Unix()+want {
+			t.Errorf("with checks on %s: got a pause of about %d s, want %d", checked, due-began, want)
+		}
+		c.interrupt()
+		c.wait()
+	}
+}
+
+func TestAGoReaderNamesWhatItsProcessAnnounces(t *testing.T) {
+	t.Setenv(announced.Variable, "api/1")
+	r := newSettingRig(t)
+	r.follow(r.client, "h1")
+	await := func(want string) {
+		prefix := configrecord.ReportPrefix("app/k")
+		for _, err := range r.client.Watch(t.Context(), prefix, sdk.WithPrefix(), sdk.WithCreatedNotify()) {
+			r.check(err)
+			s, err := rollout.Read(t.Context(), r.client, "app/k")
+			r.check(err)
+			if s.Readers[0].Instances == want {
+				return
+			}
+		}
+	}
+
+	a := r.announce("one")
+	await("api/1 web.default/one")
+	r.check(a.Close(t.Context()))
+	await("api/1")
+}
+
+func TestAnEmptyValueIsPublishedOnlyOnPurpose(t *testing.T) {
+	r := newSettingRig(t)
+	r.follow(r.client, "h1")
+	file := filepath.Join(t.TempDir(), "empty")
+	r.check(os.WriteFile(file, nil, 0o600))
+
+	command := strings.Replace(publishAtOnce, " - ", " "+file+" ", 1)
+	r.run("", command, exitInput, "empty is empty", "--allow-empty")
+	r.run("", "get app/k", 0, "old")
+	r.run("", command+" --allow-empty", 0, "Published")
+	r.run("", publishAtOnce+" --allow-empty", 0, "already has this value")
+}

@@ -209,6 +209,7 @@ func (a *Announcement) Report(ctx context.Context, status Status, reason string)
 	reason = reason[:min(len(reason), registry.MaxReason)]
 	return a.change(ctx, func(r *registry.Registration) {
 		h := registry.Health{Status: registry.Status(status), SinceUnixMS: time.Now().UnixMilli(), Reason: reason}
+		h.Answered = h.Status == registry.StatusCritical
 		if old := r.Health; old != nil {
 			h.Transitions = old.Transitions + 1
 		}

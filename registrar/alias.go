@@ -102,6 +102,7 @@ func (r *Registrar) bestOf(ctx context.Context, target string, defs []definition
 		for _, c := range s.Checks {
 			waiting = waiting || !c.State.Decided || c.State.Provisional
 			failed = failed || hasFailed(c.State)
+			res.Answered = res.Answered || c.State.Answered
 		}
 		res.Undecided = res.Undecided || waiting && !failed
 	}

@@ -58,7 +58,7 @@ func sameVerdict(a, b *registry.Health) bool {
 	if a == nil || b == nil {
 		return a == b
 	}
-	return a.SameStatus(b) && slices.Equal(a.Provisional, b.Provisional) &&
+	return a.SameStatus(b) && a.Answered == b.Answered && slices.Equal(a.Provisional, b.Provisional) &&
 		maps.Equal(a.FailSeconds, b.FailSeconds) &&
 		slices.Equal(a.Passed, b.Passed) && slices.Equal(a.Mistyped, b.Mistyped)
 }
@@ -182,6 +182,7 @@ func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthT
 			v.describeFailure(id, d.checks[id], st)
 		}
 		v.health.Checks[id], v.health.Status = st.Status, registry.Worst(v.health.Status, st.Status)
+		v.health.Answered = v.health.Answered || (st.Answered && !st.Status.Serving())
 		all, failed = all && st.Decided, failed || st.Decided && !st.Status.Serving()
 		if d.checks[id].Kind == registry.CheckTTL {
 			v.addReport(id, d.checks[id], st)

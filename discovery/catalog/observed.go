@@ -22,6 +22,8 @@ type Observation struct {
 	Provisional []string
 	// Genuine lists the checks whose last result is a failure that no mistyped check explains.
 	Genuine []string
+	// Answered is registry.Health.Answered for these checks.
+	Answered bool
 	// Decided is set if Checks is complete. Crashed is set if nothing listens at an endpoint.
 	Decided, Crashed bool
 }
@@ -208,7 +210,9 @@ func (o *Observation) amendHealth(stored *registry.Health, lenient bool) *regist
 		}
 		h.Status = registry.Worst(h.Status, h.Checks[id])
 	}
-	sameKinds := slices.Equal(h.Provisional, stored.Provisional) && slices.Equal(h.Mistyped, stored.Mistyped)
+	h.Answered = !h.Status.Serving() && (o.Answered || stored.Answered)
+	sameKinds := slices.Equal(h.Provisional, stored.Provisional) && slices.Equal(h.Mistyped, stored.Mistyped) &&
+		h.Answered == stored.Answered
 	if len(o.Checks) == 0 || (h.SameStatus(stored) && sameKinds) {
 		return stored
 	}

@@ -33,6 +33,9 @@ func (c Change) OutputOnly(n ServiceName) bool {
 			!slices.Equal(x.Health.Mistyped, y.Health.Mistyped) {
 			return false
 		}
+		if x.Health.Answered != y.Health.Answered {
+			return false
+		}
 		newOutput = newOutput || x.Health.Reason != y.Health.Reason || !maps.Equal(x.Health.Reports, y.Health.Reports)
 		return x.Health.SameStatus(y.Health) && x.Status == y.Status && x.Serving == y.Serving && x.Lease == y.Lease &&
 			x.Suspect == y.Suspect && x.contact == y.contact && sameOverride(x.Override, y.Override) && reflect.DeepEqual(&x.Instance, &y.Instance)

@@ -301,5 +301,5 @@ func (c *Condition) health() (*registry.Health, error) {
 	if len(c.Reason) > registry.MaxReason {
 		return nil, &registry.FieldError{Field: "reason", Problem: "is too long", Remedy: "use at most 120 bytes"}
 	}
-	return &registry.Health{Status: checks[i], Reason: c.Reason}, nil
+	return &registry.Health{Status: checks[i], Reason: c.Reason, Answered: !checks[i].Serving()}, nil
 }

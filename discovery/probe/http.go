@@ -109,7 +109,8 @@ func (a *attempt) evaluate(ctx context.Context, resp *http.Response) Result {
 		a.evidence.unrecognized.Store(!expected)
 	}
 	shown := redact.Text(a.conceal(string(body[:min(len(body), MaxOutput)]), resp.Request.URL))
-	return Result{Status: status, Output: Clip(a.withBody(out, shown), MaxOutput)}
+	interrupted := expected && err != nil
+	return Result{Status: status, Output: Clip(a.withBody(out, shown), MaxOutput), Answered: !interrupted}
 }
 
 // withBody returns a check's output. Its first line is stored in the registry, so whatever the

@@ -73,7 +73,7 @@ func (a *attempt) udp(ctx context.Context) Result {
 		a.evidence.dial.Store(&dialOutcome{refused: isRefusal(err)})
 		return failed(explainTimeout(ctx, err))
 	case !a.matches(answer[:n]):
-		return failed(fmt.Errorf("the response from %s doesn't match %q", a.Target, a.concealedPattern(&url.URL{})))
+		return answered(fmt.Errorf("the response from %s doesn't match %q", a.Target, a.concealedPattern(&url.URL{})))
 	}
 	return passed(a.Target + " answered")
 }
@@ -101,14 +101,17 @@ func (a *attempt) grpc(ctx context.Context) Result {
 		resp.GetStatus() == health.HealthCheckResponse_SERVICE_UNKNOWN
 	a.evidence.wrongAnswer.Store(unknown)
 	a.evidence.unrecognized.Store(unknown)
+	silent := ctx.Err() != nil || status.Code(err) == codes.Unavailable || status.Code(err) == codes.DeadlineExceeded
 	if last := dialErr.Load(); err != nil && last != nil && *last != nil {
 		err = *last
 	}
 	switch {
-	case err != nil:
+	case err != nil && silent:
 		return failed(explainTimeout(ctx, err))
+	case err != nil:
+		return answered(err)
 	case resp.GetStatus() != health.HealthCheckResponse_SERVING:
-		return failed(fmt.Errorf("%s is %s", a.Target, resp.GetStatus()))
+		return answered(fmt.Errorf("%s is %s", a.Target, resp.GetStatus()))
 	}
 	return passed(a.Target + " is SERVING")
 }
@@ -126,8 +129,11 @@ func (a *attempt) exec(ctx context.Context) Result {
 		err = fmt.Errorf("%w: %s", err, out)
 	}
 	r := failed(err)
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 1 {
-		r.Status = registry.StatusWarning
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		r.Answered = exit.Exited() && ctx.Err() == nil
+		if exit.ExitCode() == 1 {
+			r.Status = registry.StatusWarning
+		}
 	}
 	return r
 }

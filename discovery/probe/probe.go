@@ -25,6 +25,9 @@ type Result struct {
 	Status registry.Status
 	// Output is the response or error text, in UTF-8 and at most MaxOutput bytes long.
 	Output string
+	// Answered means that the application or a script gave this result. It is unset if the connection
+	// failed or the probe timed out, and matters only if Status is critical.
+	Answered bool
 	// Undecided means that the probe has no result yet. The check keeps its status and updates only
 	// its output.
 	Undecided bool
@@ -42,6 +45,13 @@ func DrainedTarget(target string) Result {
 
 func failed(err error) Result {
 	return Result{Status: registry.StatusCritical, Output: Clip(err.Error(), MaxOutput)}
+}
+
+// answered returns the result of a failure that the application has reported.
+func answered(err error) Result {
+	res := failed(err)
+	res.Answered = true
+	return res
 }
 
 // Clip truncates s to at most n bytes and removes invalid UTF-8.

@@ -65,6 +65,9 @@ type State struct {
 	Unrecognized bool
 	// Drained is set from a result with [Result.Drained] until the target serves or the check fails.
 	Drained bool
+	// Answered is set while Status is critical, once the application or a script has reported a failure.
+	// It then lasts until the check recovers, and OnChange is called when it is set.
+	Answered bool
 	// Output is the output of the last result.
 	Output string
 	// Last is the last raw result, or StatusUnknown if there is none yet. At is its time.
@@ -323,6 +326,7 @@ func (r *Runner) observe(run *activeCheck, res Result, track, refused bool) {
 	r.mu.Lock()
 	s := &run.state
 	status, wasProvisional, wasDrained := s.Status, s.Provisional, s.Drained
+	hadAnswered := s.Answered
 	if !res.Undecided {
 		if track {
 			run.tracker.Observe(res.Status)
@@ -342,6 +346,7 @@ func (r *Runner) observe(run *activeCheck, res Result, track, refused bool) {
 			status = registry.StatusCritical
 		}
 		s.Drained = res.Drained || wasDrained && !res.Status.Serving() && status.Serving()
+		s.Answered = !status.Serving() && (s.Answered || (res.Answered && !res.Status.Serving()))
 		s.Last, s.At, s.Refused = res.Status, now, refused && !res.Status.Serving()
 	}
 	if run.check.Kind == registry.CheckTTL {
@@ -368,7 +373,7 @@ func (r *Runner) observe(run *activeCheck, res Result, track, refused bool) {
 		output := Clip(checkreason.Shorten(state.Output), registry.MaxReason)
 		r.cfg.Logger.Info("check changed", "check", run.key.String(), "status", state.Status.String(), "output", output)
 	}
-	changed = changed || state.Drained != wasDrained
+	changed = changed || state.Drained != wasDrained || state.Answered != hadAnswered
 	startChanged := !state.Served && (outputChanged || state.Stuck != wasStuck || state.Unrecognized != wasUnrecognized)
 	if r.cfg.OnChange != nil && (changed || confirmed || decided || startChanged || state.TimedOut != hadTimedOut) {
 		r.cfg.OnChange(run.key, state)
@@ -398,7 +403,7 @@ func (r *Runner) Report(k Key, s registry.Status, output string) error {
 		return fmt.Errorf("check %s is a %s check: %w", k, run.check.Kind, ErrNotTTL)
 	}
 	select {
-	case run.reports <- Result{Status: s, Output: output}:
+	case run.reports <- Result{Status: s, Output: output, Answered: true}:
 		<-run.applied
 		return nil
 	case <-run.done:

@@ -240,6 +240,10 @@ func (h *Health) Encode() []byte {
 	e.text("reason", h.Reason)
 	e.textMap("reports", h.Reports)
 	e.texts("provisional", h.Provisional)
+	if h.Answered {
+		e.key("answered")
+		e.b = append(e.b, "true"...)
+	}
 	if len(h.FailSeconds) > 0 {
 		e.key("fail_seconds")
 		e.open()

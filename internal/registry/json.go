@@ -434,6 +434,8 @@ func (h *Health) decodeMember(key, val string) (err error) {
 		h.Passed, err = parseStrings(val)
 	case "mistyped":
 		h.Mistyped, err = parseStrings(val)
+	case "answered":
+		h.Answered, err = parseBool(val)
 	case "fail_seconds":
 		h.FailSeconds = map[string]uint32{}
 		err = eachMember(val, func(id, v string) (err error) {

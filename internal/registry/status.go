@@ -89,6 +89,9 @@ type Health struct {
 	// a failure moves traffic, but ends no session. A listed check is critical if its application has
 	// crashed. It keeps its healthy status if it has only timed out.
 	Provisional []string
+	// Answered is set if Status is critical because the application or a script has said so, rather
+	// than only because a connection failed or a deadline passed.
+	Answered bool
 	// FailSeconds holds, by check ID, how long a probing check may need to fail: its interval times its
 	// fall, plus its timeout. It omits the checks that are no slower than a default one.
 	FailSeconds map[string]uint32

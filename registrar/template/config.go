@@ -48,8 +48,8 @@ type File struct {
 		Max time.Duration `yaml:"max"`
 	} `yaml:"wait"`
 	// OnEmpty selects what the template sees after a service's last instances have expired or
-	// failed. With "keep" (the default) it still sees those instances. With "render" it sees an
-	// empty list, and an empty required key may blank the file.
+	// stopped answering. With "keep" (the default) it still sees those instances. With "render" it
+	// sees an empty list, and an empty required key may blank the file.
 	OnEmpty string `yaml:"on_empty"`
 	// Failover says whether the template function "service" follows a service's failover policy, as
 	// DNS does. Nil means true. A query that names a data centre never does, and neither does a query

@@ -11,10 +11,10 @@
 //   - A template pins the topics that it reads in a partial catalog. Output that depends on a topic
 //     that the snapshot lacks is never installed (topics.go).
 //   - An existing file is left unchanged while the cluster is unreachable, a required key is
-//     missing, or the template or its check fails.
-//   - A list of instances becomes empty only on purpose: by deregistration, a drain or a change of
-//     tags. If the last instances expire or fail their checks, the template still sees them, and
-//     the rest of the file is still updated (retain.go).
+//     missing or would blank it (blank.go), or the template or its check fails.
+//   - A list of instances becomes empty only on purpose: by deregistration, a drain, a change of
+//     tags or an application's failing answer. If the last instances expire or stop answering, the
+//     template still sees them, and the rest of the file is still updated (retain.go).
 //   - An unusable replica of another data centre, or a key that the agent may no longer read, does
 //     not block the rest of the file. The template sees the last known result, and the status
 //     reports this (remote.go).

@@ -32,8 +32,8 @@ func (p *pass) recentlyDropped(key string) []droppedInstance {
 	return slices.DeleteFunc(slices.Clone(dropped), func(d droppedInstance) bool { return p.now.Sub(d.At) > maxIncident })
 }
 
-// noteDropped remembers the instances that a query no longer lists, unless they were withdrawn.
-func (p *pass) noteDropped(key string, list []instance, withdrawn func(instance) bool) {
+// noteDropped remembers the instances that a query no longer lists, unless they must leave.
+func (p *pass) noteDropped(key string, list []instance, mustLeave func(instance) bool) {
 	dropped := p.recentlyDropped(key)
 	type identity struct{ dc, id string }
 	listed := make(map[identity]bool, len(list))
@@ -46,7 +46,7 @@ func (p *pass) noteDropped(key string, list []instance, withdrawn func(instance)
 		}
 	}
 	dropped = slices.DeleteFunc(dropped, func(d droppedInstance) bool {
-		return listed[identity{d.Instance.DC, d.Instance.Instance}] || withdrawn(d.Instance)
+		return listed[identity{d.Instance.DC, d.Instance.Instance}] || mustLeave(d.Instance)
 	})
 	if len(dropped) > 0 {
 		p.dropped[key] = dropped

@@ -23,8 +23,9 @@ func (j *job) retains() bool { return j.OnEmpty != "render" }
 
 // retain keeps a query from rendering an empty list. Normally it records list, the query's result,
 // under key and returns it. If list is empty, it returns the instances in the installed file and
-// those that failed shortly before them instead, except those that were removed on purpose. Leaving
-// the whole file unchanged instead would let one dead service block all other updates.
+// those that failed shortly before them instead, except those that were removed on purpose or have
+// answered with a failure. Leaving the whole file unchanged instead would let one dead service block
+// all other updates.
 func (p *pass) retain(key string, q query, list []instance) []instance {
 	if !p.w.retains() || !q.wants(consulview.Passing) {
 		return list
@@ -33,7 +34,7 @@ func (p *pass) retain(key string, q query, list []instance) []instance {
 	if len(list) == 0 {
 		list = p.lastKnown(key, q)
 	} else if strings.HasPrefix(key, serviceKeyPrefix) {
-		p.noteDropped(key, list, func(i instance) bool { return q.withdrawn(q.find(i)) })
+		p.noteDropped(key, list, func(i instance) bool { return q.mustLeave(q.find(i)) })
 	}
 	if len(list) > 0 {
 		p.lists[key] = list
@@ -49,10 +50,13 @@ func (p *pass) lastKnown(key string, q query) (list []instance) {
 	if removed.last != removal.Deregistered && removed.last != removal.LeaseEnded {
 		reason = "were lost"
 	}
+	failure, dc := false, "" // whether a listed instance has failed, and its data centre
 	for _, old := range before {
 		accident, known := removed.byAccident[old.Instance]
 		switch now := q.find(old); {
 		case old.DC != "" && !p.mayFailOver(q, name, old.DC):
+		case answeredWithFailure(now) && !q.withdrawn(now):
+			failure, dc = true, old.DC
 		case p.isRebooting(key, q, old):
 			list, reason, p.rebooting[key] = append(list, old), "run on this host, which was drained for a shutdown", true
 		case now == nil && p.w.state.Rebooting[key] && old.Node == p.w.cfg.Node: // it has not come back
@@ -62,18 +66,26 @@ func (p *pass) lastKnown(key string, q query) (list []instance) {
 			list, reason = append(list, old), "fail their checks"
 		}
 	}
-	if len(list) == 0 {
-		return list
+	if len(list) > 0 {
+		failure, dc = true, list[0].DC
 	}
+
 	// An instance that has left the file returns only if it is known to have failed.
 	for _, d := range dropped {
 		old := d.Instance
 		now := q.find(old)
-		failed := now != nil && !q.withdrawn(now) || now == nil && old.DC == "" && removed.byAccident[old.Instance]
-		if failed && old.DC == list[0].DC {
+		failed := (now != nil && !q.mustLeave(now)) || (now == nil && old.DC == "" && removed.byAccident[old.Instance])
+		if failure && failed && old.DC == dc {
 			list = append(list, old)
+			if now != nil {
+				reason = "fail their checks"
+			}
 		}
 	}
+	if len(list) == 0 {
+		return nil
+	}
+
 	q.sort(list)
 	p.kept = append(p.kept, fmt.Sprintf("all instances of %s %s, so the output file keeps the last known instances", list[0].Name, reason))
 	return list
@@ -109,6 +121,17 @@ func (q *query) find(i instance) *catalog.InstanceView {
 // withdrawn reports whether a registered instance has left the query on purpose. i may be nil.
 func (q *query) withdrawn(i *catalog.InstanceView) bool {
 	return i != nil && (consulview.Drained(i) || !q.tagged(&i.Instance))
+}
+
+// answeredWithFailure reports whether an instance gets no traffic on its own word, like a demoted
+// primary. Unlike a dead one, it might accept requests that it must not serve. i may be nil.
+func answeredWithFailure(i *catalog.InstanceView) bool {
+	return i != nil && !i.Serving && i.Health != nil && i.Health.Answered
+}
+
+// mustLeave reports whether a file may not keep a registered instance. i may be nil.
+func (q *query) mustLeave(i *catalog.InstanceView) bool {
+	return q.withdrawn(i) || answeredWithFailure(i)
 }
 
 // mayFailOver reports whether the query follows a failover policy that lists dc.

@@ -19,6 +19,9 @@ func TestInstancesThatFailSecondsApartAreAllKept(t *testing.T) {
 	fail := func(id string) step {
 		return func(r *rig) { r.put(refOf(id).HealthKey(), `{"status":"CRITICAL"}`) }
 	}
+	demote := func(id string) step {
+		return func(r *rig) { r.put(refOf(id).HealthKey(), `{"status":"CRITICAL","answered":true}`) }
+	}
 	remove := func(id string, c removal.Cause) step {
 		return func(r *rig) {
 			must.Get(0, registry.New(registry.Config{Store: r.client}).DeregisterBecause(
@@ -53,6 +56,12 @@ func TestInstancesThatFailSecondsApartAreAllKept(t *testing.T) {
 		"each in its own way":     {[]step{expire1, crash2, fail3}, all},
 		"all keys are deleted":    {[]step{fail1, wipe, restart}, all},
 		"deregister_after passes": {[]step{fail1, fail2, fail3, remove("web1", removal.ChecksFailed), remove("web2", removal.ChecksFailed), remove("web3", removal.ChecksFailed)}, all},
+
+		"all are demoted":            {[]step{demote("web1"), demote("web2"), demote("web3")}, "[]"},
+		"the first is demoted":       {[]step{demote("web1"), fail2, fail3}, "[web2web3]"},
+		"the last is demoted":        {[]step{fail1, crash2, demote("web3")}, "[web1web2]"},
+		"a demoted one crashes":      {[]step{demote("web1"), crash1, fail2, fail3}, "[web2web3]"},
+		"a kept one returns demoted": {[]step{fail1, fail2, fail3, restart, demote("web2")}, "[web1web3]"},
 
 		"one failed long ago":             {[]step{fail1, wait(time.Minute), fail2, fail3}, "[web2web3]"},
 		"one was deregistered":            {[]step{retire1, fail2, fail3}, "[web2web3]"},

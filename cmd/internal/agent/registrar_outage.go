@@ -61,6 +61,7 @@ func observe(s *registrar.Service, nodeChecks []registrar.NodeCheck) catalog.Obs
 	}
 	for _, c := range s.Checks {
 		add(c.Check.ID, c.State)
+		o.Answered = o.Answered || (c.State.Decided && c.State.Answered)
 		o.Crashed = o.Crashed || (c.State.Refused && !c.State.Status.Serving() && probesEndpoint(s, &c.Check))
 	}
 	for _, c := range nodeChecks {

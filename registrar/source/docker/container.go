@@ -92,7 +92,7 @@ func (cfg *Config) describe(in *container.InspectResponse, node string, host ...
 	if h := in.State.Health; h != nil && h.Status != "" && h.Status != container.NoHealthcheck {
 		c.health.Output = "the container is " + string(h.Status)
 		if h.Status != container.Healthy {
-			c.health.Status = registry.StatusCritical
+			c.health.Status, c.health.Answered = registry.StatusCritical, h.Status == container.Unhealthy
 		}
 		for i := range c.services {
 			c.services[i].Checks = append(c.services[i].Checks, registrar.CheckConfig{Container: c.id})

@@ -33,7 +33,7 @@ type About struct {
 	Zone       string            `json:"zone,omitempty"`
 	Weight     uint32            `json:"weight,omitempty" doc:"The instance's relative share of the traffic. The default is 100."`
 	WarnWeight uint32            `json:"warn_weight,omitempty" doc:"The weight while the status is WARNING. The default is a tenth of weight."`
-	Priority   uint32            `json:"priority,omitempty" doc:"Only the lowest available priority gets traffic. The default is 10."`
+	Priority   uint32            `json:"priority,omitempty" doc:"Higher for a standby. The default is 10."`
 
 	TaggedAddrs map[string]string `json:"tagged_addrs,omitempty" doc:"Other addresses by name. Linked data centres use the address named 'wan'."`
 }

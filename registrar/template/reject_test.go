@@ -167,6 +167,7 @@ func withSite(t *testing.T, test func(*site)) {
 
 func (s *site) restart() {
 	s.stop()
+	synctest.Wait() // until the catalog has seen all writes
 	s.renderer.Store(must.Get(New(Config{Catalog: s.catalog, Client: s.reader, StateDir: s.dir})))
 	must.Get(0, s.renderer.Load().Set(s.Context(), s.files))
 }

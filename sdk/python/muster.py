@@ -4,10 +4,12 @@ docs/guides/python-node.md shows how to use it. A Client may be shared by thread
 Only the process that made a registration, or took a lock or item, renews and releases it.
 """
 
+import _thread
 import asyncio
 import atexit
 import base64
 import contextlib
+import copy
 import dataclasses
 import datetime
 import functools
@@ -22,6 +24,7 @@ import selectors
 import signal
 import socket
 import ssl
+import struct
 import sys
 import tempfile
 import threading
@@ -29,6 +32,7 @@ import time
 import urllib.parse
 import uuid
 import weakref
+import zlib
 from collections.abc import AsyncIterator, Callable, Generator, Iterator
 from concurrent.futures import Future
 from typing import Any, NoReturn
@@ -46,6 +50,8 @@ _VERIFY_EVERY = 3  # seconds between requests that verify that the agent still h
 _REPORT_TTL = 10  # seconds after which a rollout notices that a reader has crashed
 _EXIT_WAIT = 3  # seconds for which a final report may delay an exit
 _MAX_SILENCE = 30  # seconds after which a subscription reconnects; the server sends a line every 10
+_INHERIT_EVERY = 0.1  # seconds between a forked child's looks at its parent's value
+_MAX_SHARED = 16 << 20  # bytes of a value that a forked child can get from its parent
 _CONFIG_ROOT = "_muster/config/"
 _PID_LIMIT = 1 << 22  # Linux's PID_MAX_LIMIT
 _SIGNALS = (signal.SIGINT, signal.SIGTERM)
@@ -55,6 +61,9 @@ _task_locks: dict[object, tuple[asyncio.AbstractEventLoop, object, str]] = {}
 
 # The sockets of the requests in progress.
 _sockets: set[socket.socket] = set()
+
+# The settings that this process follows, and that a forked child inherits.
+_followed: list["_ConfigReader"] = []
 
 
 class Error(Exception):
@@ -272,7 +281,7 @@ class Client:
         """Calls apply with the key's value, and returns. Until stop, a thread then applies new and offered values.
 
         To reject a value, apply raises an exception before it changes anything. For the first value, this call
-        raises it too. A forked child gets no new values unless it makes its own call.
+        raises it too. In a forked child, apply gets the values that this process uses.
         """
         if not key or "#" in key or key.startswith(_CONFIG_ROOT):
             raise ValueError(f"the key of a setting must not be empty, contain # or begin with {_CONFIG_ROOT}")
@@ -282,8 +291,10 @@ class Client:
 
         _require_finished(apply(setting.value), "apply")
         reader = _ConfigReader(self, key, apply, program, _Value(setting.value, modified))
+        reader.share()
         atexit.register(reader.exit)
         _new_thread(reader.follow).start()
+        reader.running.wait(TIMEOUT)  # gevent prints errors in a child that is forked while a thread starts
 
     @contextlib.contextmanager
     def lock(self, name: str, ttl: int = 30) -> Iterator[Hold]:
@@ -837,9 +848,14 @@ class _ConfigReader:
         self.report: dict[str, Any] = {}
         self.may_exit = False  # whether a rollout that tolerates exits has asked this reader
         self.writing = threading.Lock()  # no report may follow the final one
+        self.running = threading.Event()
+        self.applying = 0  # the thread that is in apply
+        self.shared = _SharedValue(first)
+        self.is_reader = True  # false in a forked child's copy
 
     def follow(self) -> None:
         with contextlib.suppress(Stopped), _finally(self.stop), _repeating(_REPORT_TTL / 4, self.renew):
+            self.running.set()
             while not (self.left or self.client._must_stop()):
                 try:
                     revision = self.client._retry(self.answer)
@@ -860,6 +876,36 @@ class _ConfigReader:
         self.warn_once(f"takes no part in rollouts ({advice}): {cause}")
         self.select(_Value(), _Value(setting.value or b"", modified))
         self.client._await_change(self.records[:1], revision, TIMEOUT)
+
+    def share(self) -> None:
+        """Lets forked children follow this reader. So do the settings that this process has inherited for the key."""
+        for other in list(_followed):
+            if not other.is_reader and (other.key, other.client.keys_url) == (self.key, self.client.keys_url):
+                other.shared, other.left = self.shared, other.left or other.apply == self.apply
+        _followed.append(self)
+
+    def follow_parent(self, sleep: Callable[[float], object]) -> None:
+        """Uses the value of the reader that this process was forked from, or else the stored one. It never reports."""
+        with contextlib.suppress(Stopped):
+            while os.getpid() == self.owner and not (self.left or self.client._must_stop()):
+                if value := self.shared.get():
+                    self.select(value, _Value())
+                    sleep(_INHERIT_EVERY)
+                else:
+                    self.follow_stored(sleep)
+
+    def follow_stored(self, sleep: Callable[[float], object]) -> None:
+        try:
+            setting, revision, modified = self.client._read(self.key, False, STALE_AFTER)
+        except Error as error:
+            self.select(_Value(), _Value())  # an offer does not outlast the reader that tried it
+            self.warn_once(f"has ended, and its forked child keeps the last stored value: {error}")
+            sleep(_pause())
+            return
+        self.warning = ""
+        if not (self.left or self.shared.get()):
+            self.select(_Value(), _Value(setting.value or b"", modified))
+            self.client._await_change(self.records[:1], revision, TIMEOUT)
 
     def warn_once(self, warning: str) -> None:
         if warning != self.warning:
@@ -907,11 +953,14 @@ class _ConfigReader:
                 self.in_use = value
                 if not value.offered:
                     self.fallback = value
+                if self.is_reader:
+                    self.shared.set(value)
                 return
 
     def try_apply(self, value: _Value) -> bool:
         try:
-            if value.data != self.in_use.data:
+            if value.data != self.in_use.data or self.applying:  # a fork may have interrupted apply
+                self.applying = threading.get_ident()
                 _require_finished(self.apply(value.data), "apply")
         except BaseException as error:  # sys.exit would end only this thread
             if os.getpid() != self.owner:
@@ -920,6 +969,7 @@ class _ConfigReader:
             log.warning("rejected revision %d of %s: %s", value.revision, self.key, self.rejected[value])
         if os.getpid() != self.owner:
             sys.exit()  # a child that apply forked must not report for its parent
+        self.applying = 0
         return value not in self.rejected
 
     def write(self, report: str) -> None:
@@ -940,6 +990,7 @@ class _ConfigReader:
         self.client.request("POST", "/v3/kv/put", {**self.records[2], "value": report, "lease": self.lease}, timeout)
 
     def renew(self) -> float:
+        self.shared.renew()
         try:
             if (lease := self.lease) and not self.warning:  # a report that cannot be updated must expire
                 self.client.request("POST", "/v3/lease/keepalive", {"ID": lease}, _REPORT_TTL / 3)
@@ -948,6 +999,7 @@ class _ConfigReader:
         return _REPORT_TTL / 4
 
     def stop(self) -> None:
+        self.shared.deadline.set(0)
         if not self.may_exit:  # otherwise the report stays until it expires, or the exit shows how the program ended
             self.leave()
 
@@ -968,6 +1020,78 @@ class _ConfigReader:
             with contextlib.suppress(Error):  # the lease soon expires
                 self.client.request("POST", "/v3/lease/revoke", {"ID": lease}, 1)
             self.lease = ""
+
+
+class _SharedValue:
+    """The value that a reader uses, in memory that its forked children share."""
+
+    # A header precedes the data. Its checksum exposes a partial write, since a lock could die with its holder.
+    HEADER = struct.Struct("qq?I")  # revision, size, offered, checksum
+
+    def __init__(self, first: _Value) -> None:
+        self.owner = os.getpid()
+        self.is_parent = False  # whether the owner has forked this process itself
+        self.memory = mmap.mmap(-1, self.HEADER.size + _MAX_SHARED * hasattr(os, "fork"))  # unused pages are free
+        self.deadline = _Deadline()  # it passes if the owner is killed, frozen or replaced by exec
+        self.value, self.header = _Value(), b""  # the last that this process has written or read
+        self.set(first)
+        self.renew()
+
+    def renew(self) -> None:
+        self.deadline.set(time.monotonic() + _REPORT_TTL)
+
+    def set(self, value: _Value) -> None:
+        if value != self.value or not self.header:
+            start, end = self.HEADER.size, self.HEADER.size + len(value.data)
+            self.value, self.header = value, self.describe(value)
+            if end <= len(self.memory):
+                self.memory[start:end] = value.data
+            self.memory[:start] = self.header
+
+    def get(self) -> _Value | None:
+        """Returns None if the reader has ended, or its value does not fit."""
+        start = self.HEADER.size
+        header = self.memory[:start]
+        revision, size, offered, _ = self.HEADER.unpack(header)
+        if (end := start + size) > len(self.memory) or not self.is_alive():
+            return None
+        if header != self.header:
+            value = _Value(self.memory[start:end], revision, offered)
+            if self.describe(value) == header:
+                self.value, self.header = value, header
+        return self.value
+
+    def describe(self, value: _Value) -> bytes:
+        checksum = zlib.crc32(value.data, zlib.crc32(f"{value.revision} {value.offered}".encode()))
+        return self.HEADER.pack(value.revision, len(value.data), value.offered, checksum)
+
+    def is_alive(self) -> bool:
+        if self.is_parent and os.getppid() != self.owner:  # unlike kill, this does not take a zombie for alive
+            return False
+        try:
+            os.kill(self.owner, 0)
+        except ProcessLookupError:
+            return False
+        except PermissionError:  # this process has changed its user
+            pass
+        return bool(time.monotonic() < self.deadline.cell[0])
+
+
+def _inherit_settings() -> None:
+    """Makes a forked child follow its parent's settings."""
+    parents, _followed[:] = list(_followed), []
+    for parent in parents:
+        # If a child that apply forked called apply too, it would fork again without end.
+        if parent.left or parent.client._must_stop() or parent.applying == threading.get_ident():
+            continue
+        child = copy.copy(parent)  # under gevent, the parent's threads survive, and must still see another owner
+        child.owner, child.is_reader, child.warning = os.getpid(), False, ""
+        child.shared.is_parent = os.getppid() == child.shared.owner
+        _followed.append(child)
+        # Under gevent, Thread.start would run other greenlets before the fork has returned. A worker may also patch
+        # the time module later, which must not affect a native thread.
+        with contextlib.suppress(RuntimeError):  # no more threads can start
+            _thread.start_new_thread(child.follow_parent, (time.sleep,))
 
 
 class _Deadline:
@@ -1164,6 +1288,7 @@ def _disconnect_child() -> None:
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_disconnect_child)
+    os.register_at_fork(after_in_child=_inherit_settings)
 
 
 def _await_response(

@@ -34,9 +34,11 @@ class Forks(unittest.TestCase):
             sent = []
             sys.addaudithook(lambda event, args: sent.append(args[1]) if event == "http.client.send" else None)
             with client.lock("own", ttl=12):
-                while sum(b"/own/renew" in request for request in sent) < 2:
+                while sum(b"/own/renew" in request for request in sent) < 2 or len(applied) < 2:
                     time.sleep(0.5)
-            return all(b"/locks/own" in request for request in sent) and applied == [b"1"]
+            allowed = b"/locks/own", b"/v3/kv/range", b"/v3/watch"  # it reads the key once its parent has stopped
+            lines = [request for request in sent if b" HTTP/1.1" in request]
+            return all(any(path in line for path in allowed) for line in lines) and applied == [b"1", b"2"]
 
         def handle(item):
             self.addCleanup(self.fork(child))

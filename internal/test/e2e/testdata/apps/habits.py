@@ -260,6 +260,64 @@ class Settings(Case):
         self.assert_exit(self.start(run), 0)
         self.assertEqual(self.reports(), before)
 
+    def test_descendants_follow_without_a_report(self):
+        def follow():
+            ready.release()
+            eventually(lambda: applied == [b"first", b"second"])
+
+        def run():
+            grandchild = self.start(follow)
+            follow()
+            self.assert_exit(grandchild, 0)
+
+        applied, ready = [], forking.Semaphore(0)
+        self.client.config(self.name, applied.append)
+        child = self.start(run)
+        self.assertTrue(ready.acquire(timeout=20) and ready.acquire(timeout=20))
+        self.put("second")
+        self.assert_exit(child, 0)
+        self.assertEqual(len(self.reports()), 1)
+
+    def test_a_childs_own_call_replaces_the_inherited_one(self):
+        def run():
+            self.client.config(self.name, same.append)
+            self.put("second")
+            eventually(lambda: b"second" in same and b"second" in other)
+            self.put("third")
+            eventually(lambda: b"third" in same and b"third" in other)
+            assert same == [b"first", b"first", b"second", b"third"], same
+
+        same, other = [], []
+        self.client.config(self.name, same.append)
+        self.client.config(self.name, other.append)
+        self.assert_exit(self.start(run), 0)
+
+    def test_a_child_follows_the_key_after_its_parent_stops(self):
+        applied = []
+        self.client.config(self.name, applied.append)
+        eventually(self.reports)
+        child = self.start(lambda: eventually(lambda: applied[-1] == b"second"))
+        self.client.stop()
+        eventually(lambda: not self.reports())
+        self.put("second")
+        self.assert_exit(child, 0)
+
+    def test_a_child_of_apply_does_not_call_apply(self):
+        def apply(value):
+            applied.append(value)
+            if value == b"fork" and os.getpid() == owner:
+                children.append(self.start(idle))
+
+        def idle():
+            time.sleep(5 * muster._INHERIT_EVERY)
+            assert applied == [b"first", b"fork"], applied
+
+        applied, children, owner = [], [], os.getpid()
+        self.client.config(self.name, apply)
+        self.put("fork")
+        eventually(lambda: children)
+        self.assert_exit(children[0], 0)
+
     def test_a_child_of_apply_does_not_answer(self):
         def apply(value):
             if value == b"fork" and (child := os.fork()):

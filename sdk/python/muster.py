@@ -56,6 +56,9 @@ _CONFIG_ROOT = "_muster/config/"
 _PID_LIMIT = 1 << 22  # Linux's PID_MAX_LIMIT
 _SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
+# This process's registrations, through any client. A forked child keeps those of its parent.
+_registrations: set["_Registration"] = set()
+
 # The event loop, task and name of each lock that a coroutine holds or awaits, through any client.
 _task_locks: dict[object, tuple[asyncio.AbstractEventLoop, object, str]] = {}
 
@@ -256,8 +259,13 @@ class Client:
                     raise Error(0, "timed out")
             registration.remove(deadline)
 
+        def release() -> None:
+            _registrations.discard(registration)
+            self._release(service, remove)
+
         delay = refresh(first=True)
-        with _finally(lambda: self._release(service, remove)), _repeating(delay, refresh) as refresher:
+        _registrations.add(registration)
+        with _finally(release), _repeating(delay, refresh) as refresher:
             yield
 
     def watch(self, key: str, allow_stale: bool = True) -> Iterator[Setting]:
@@ -644,7 +652,13 @@ class Client:
         value = base64.b64decode(kv.get("value", "")) if kv else None
         return Setting(value, stale), int(found["header"]["revision"]), int(kv.get("mod_revision", 0))
 
-    def _await_change(self, watches: list[dict[str, Any]], revision: int, timeout: float = WAIT) -> None:
+    def _await_change(
+        self,
+        watches: list[dict[str, Any]],
+        revision: int,
+        timeout: float = WAIT,
+        stop: Callable[[], bool] = lambda: False,
+    ) -> None:
         """Returns when a watched key may have changed. Reading it again also covers compactions and restores."""
         body = "".join(json.dumps({"create_request": {**w, "start_revision": revision + 1}}) for w in watches).encode()
 
@@ -660,7 +674,7 @@ class Client:
 
         listener = _new_thread(listen)
         listener.start()
-        while listener.is_alive() and not self._must_stop():
+        while listener.is_alive() and not (self._must_stop() or stop()):
             listener.join(0.1)
 
     def _retry(self, call: Callable[[], Any], limit: float = 0, stop: Callable[[], bool] | None = None) -> Any:
@@ -735,6 +749,7 @@ class _Registration:
         self.path = f"/v1/services/{_quote(service)}/instances/{_quote(instance)}"
         self.body = {"endpoints": [{"name": "http", "addr": addr, "port": port}], **fields}
         self.grant: dict[str, Any] = {}
+        self.name = f"{service}/{instance}"  # in the registry
 
         # An agent's IDs must be unique across services. The check's ID identifies this registration.
         name, _, ns = service.lower().partition(".")
@@ -755,7 +770,8 @@ class _Registration:
                     log.warning("a later registration has replaced %s: give each copy its own ID", self.agent_path)
                     self.warned = True
                 if owner == "nobody":
-                    self.request("PUT", self.agent_path, self.definition, timeout)
+                    stored = self.request("PUT", self.agent_path, self.definition, timeout)
+                    self.name = "{service}.{namespace}/{instance}".format_map(stored)
                     self.defined = True
                 return _VERIFY_EVERY
             if self.grant:
@@ -864,7 +880,10 @@ class _ConfigReader:
                     continue
                 self.warning = ""
                 key, offer, report = self.records  # the report is deleted if its lease expires
-                self.client._await_change([key, offer, {**report, "filters": ["NOPUT"]}], revision)
+                self.client._await_change([key, offer, {**report, "filters": ["NOPUT"]}], revision, stop=self.renamed)
+
+    def renamed(self) -> bool:
+        return bool(self.report.get("instances", "") != _own_instances())
 
     def follow_key_alone(self, cause: Error) -> None:
         try:
@@ -938,6 +957,8 @@ class _ConfigReader:
         self.select(offered, stored)
         errors = {name: self.rejected[v] for name, v in (("refusal", offered), ("error", stored)) if v in self.rejected}
         self.report = {**self.identity, "using": self.in_use.revision, "step": step, "successor": True, **errors}
+        if instances := _own_instances():
+            self.report["instances"] = instances
         report = _encode(json.dumps(self.report))
         if (own.get("value"), own.get("lease")) != (report, self.lease):
             self.write(report)
@@ -1127,6 +1148,12 @@ class _Deadline:
             self._update_mirrors()
             self.path = path
         return _Deadline, (self.path,)
+
+
+def _own_instances() -> str:
+    """Returns the names of the instances whose health can veto a value that is offered to this process."""
+    names = {r.name for r in _registrations.copy()}
+    return " ".join(sorted(names.union(os.environ.get("MUSTER_INSTANCES", "").split())))
 
 
 def _map_float(path: str) -> Any:

@@ -5,8 +5,15 @@ import threading
 import muster
 
 done = threading.Event()
+
+
+def apply(data: bytes) -> None:
+    if data == b"2":
+        done.set()
+
+
 client = muster.Client()
-client.config(sys.argv[1], lambda data: data == b"2" and done.set())
+client.config(sys.argv[1], apply)
 with client.register("web", "leased", "127.0.0.1", 1), client.register("web", "checked", "127.0.0.1", 1, check=True):
     done.wait()
 threading.Event().wait()

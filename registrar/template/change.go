@@ -161,6 +161,12 @@ type change struct {
 	checked  bool
 }
 
+func (c *change) writesKeys() bool {
+	return slices.ContainsFunc(c.drafts, func(d *draft) bool {
+		return slices.ContainsFunc(d.w.state.Edits, func(e edit) bool { return e.Service == "" })
+	})
+}
+
 func splitIntoChanges(drafts []*draft) (changes []*change) {
 	for rest := slices.Clone(drafts); len(rest) > 0; {
 		c := &change{drafts: []*draft{rest[0]}}

@@ -163,7 +163,11 @@ func (d *draft) finish(ctx context.Context, failed error) (refused bool) {
 		return w.finishOffer(ctx, t, d.err, failed)
 	}
 	if failed != nil && !errors.Is(d.err, errRejected) {
-		d.due, d.err = true, fmt.Errorf("%w: %w", errCommand, failed)
+		outcome := errCommand
+		if a := w.state.Accepted; a != nil && d.err == nil && d.differs && !w.holds(d.out) && w.holds(a.Data) {
+			outcome = errHeld
+		}
+		d.due, d.err = true, fmt.Errorf("%w: %w", outcome, failed)
 	}
 	return false
 }

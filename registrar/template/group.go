@@ -158,11 +158,11 @@ func (g *group) apply(ctx context.Context, drafts []*draft) (refused bool) {
 		return true
 	}
 
-	// Rejected content may only have lacked the new content of another file. It must not fail an
-	// offer, though.
+	// Rejected content may only have lacked the new content of another file, which may have been
+	// rejected too. It must not fail an offer, though.
 	offering := slices.ContainsFunc(drafts, (*draft).loadsOffer)
 	news := slices.ContainsFunc(changes, func(c *change) bool {
-		return !c.rejected && slices.ContainsFunc(c.drafts, func(d *draft) bool { return d.ready && d.differs })
+		return slices.ContainsFunc(c.drafts, func(d *draft) bool { return d.ready && d.differs })
 	})
 	for _, c := range changes {
 		switch {

@@ -49,6 +49,8 @@ var (
 	errCommand  = errors.New("the output file was installed, but the template's command failed and will be retried")
 	errRejected = errors.New("the new output was rejected, so the file has its last accepted content: " +
 		"the template's command failed and will be retried")
+	errHeld = errors.New("the file has its last accepted content, because the new output may depend on " +
+		"a rejected file: the template's command failed and will be retried")
 )
 
 func (r *rejection) problem() error { return fmt.Errorf("%w: %s", errRejected, r.Reason) }
@@ -125,11 +127,12 @@ func (g *group) install(ctx context.Context, changes []*change, offering bool) e
 	case failed != nil && ctx.Err() != nil:
 		return failed // there is no verdict, and the next worker tries again
 	case failed != nil:
-		// The program is probably down. It must not find rejected content when it starts.
+		// The program is probably down, and must be able to start. So it gets no rejected content,
+		// nor new values that may work only with that content, like the key of a certificate.
 		for _, c := range open {
 			if c.rejected {
 				c.reject(cause)
-			} else {
+			} else if !mixed || !c.writesKeys() {
 				c.place(ctx, true)
 			}
 		}

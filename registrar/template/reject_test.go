@@ -138,8 +138,9 @@ func TestACrashBeforeTheVerdictIsResolvedWithoutTheCluster(t *testing.T) {
 }
 
 // A site has the files cert, key and conf, which show the keys of those names and share a command.
-// The command logs all three, and fails if one has "bad" in it or cert and key differ. A file's
-// check fails for "invalid", and its rendering for "broken".
+// The command logs all three, and fails if one has "bad" in it or cert and key differ. It also
+// fails while the file "down" exists, and once for the file "once". A file's check fails for
+// "invalid", and its rendering for "broken".
 type site struct {
 	*rig
 	files []File
@@ -147,7 +148,8 @@ type site struct {
 
 func withSite(t *testing.T, test func(*site)) {
 	inBubble(t, "", func(r *rig) {
-		const load = `cd "$0"; echo $(cat cert)/$(cat key)/$(cat conf) >> out.log; cmp cert key && ! grep bad cert conf`
+		const load = `cd "$0"; echo $(cat cert)/$(cat key)/$(cat conf) >> out.log
+			test ! -e down && ! rm once && cmp cert key && ! grep bad cert conf`
 		s := &site{rig: r}
 		for _, name := range []string{"cert", "key", "conf"} {
 			r.put(name, "0")
@@ -263,6 +265,61 @@ func TestFilesThatArriveApartTakeEffectBesideARejectedOne(t *testing.T) {
 		elapse(time.Hour)
 		s.expectFiles("0/0/0")
 		s.put("key", "1")
+		s.expectFiles("1/1/0")
+	})
+}
+
+func TestAStoppedProgramFindsFilesThatWorkTogether(t *testing.T) {
+	for name, c := range map[string]struct {
+		rejected, value, want string
+		change                func(*site)
+	}{
+		"the key follows its certificate": {"cert", "1", "1/1/0", func(s *site) { s.put("key", "1") }},
+		"a rotation follows a bad value":  {"conf", "bad", "1/1/0", func(s *site) { s.rotate("1", "1") }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSite(t, func(s *site) {
+				s.put(c.rejected, c.value)
+				elapse(time.Hour)
+				down := filepath.Join(s.dir, "down")
+				s.write(down, "")
+				c.change(s)
+				s.expectFiles("0/0/0")
+				if got := s.renderer.Load().Status()[1]; !strings.Contains(got.Reason, "last accepted content") {
+					s.Errorf("got %+v, want a reason that says which content the file has", got)
+				}
+				s.restart()
+				s.expectFiles("0/0/0")
+
+				must.Get(0, os.Remove(down))
+				elapse(5 * time.Second)
+				s.expectFiles(c.want)
+			})
+		})
+	}
+}
+
+func TestAStoppedProgramFindsNewInstancesBesideARejectedFile(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.files[0].Contents, s.files[1].Contents = listWeb, listWeb
+		s.register("web1", 0, up)
+		s.restart()
+		s.put("conf", "bad")
+		s.expectFiles("[web1]/[web1]/0")
+		s.write(filepath.Join(s.dir, "down"), "")
+		s.register("web2", 0, up)
+		s.expectFiles("[web1web2]/[web1web2]/0")
+	})
+}
+
+func TestRejectedChangesAreRetriedTogether(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.put("cert", "1")
+		elapse(time.Hour)
+		s.write(filepath.Join(s.dir, "once"), "")
+		s.put("key", "1")
+		s.expectFiles("0/0/0")
+		elapse(firstRetry)
 		s.expectFiles("1/1/0")
 	})
 }

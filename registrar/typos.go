@@ -62,8 +62,9 @@ func (t *typos) judge(
 			s = new(typoState)
 		}
 		instances[ref] = s
-		if h := stored[ref].health; h != nil && s.passed == nil { // an earlier process may know more
-			s.passed, s.excused = h.Passed, s.excused || h.FailsByMistake()
+		if s.passed == nil { // an earlier process may know more
+			r := stored[ref]
+			s.passed, s.excused = r.lastPassed(), s.excused || r.health.FailsByMistake()
 		}
 		if d.unresolved || d.heldBack != "" {
 			continue
@@ -82,6 +83,18 @@ func (t *typos) judge(
 	}
 	t.instances, t.records = instances, records
 	t.mistyped.Store(&mistyped)
+}
+
+// lastPassed returns the checks with which the stored instance last passed, or nil if that is
+// unknown. An instance without checks has no health to hold them.
+func (h storedRecord) lastPassed() []string {
+	switch {
+	case h.health != nil:
+		return h.health.Passed
+	case h.state == registry.StateUp:
+		return []string{registry.NoChecks}
+	}
+	return nil
 }
 
 // notePassing records the instance's checks if they all pass. An initial status, or one that a

@@ -6,11 +6,17 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/health"
+	"google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
@@ -26,6 +32,9 @@ type typoSite struct {
 	client        *sdk.Client
 	registrar     *Registrar
 	health, other atomic.Int32
+	// grpc replaces the HTTP application if it is set.
+	grpc      *bufconn.Listener
+	leaseFile string
 }
 
 func testTypos(t *testing.T, name string, test func(*typoSite)) {
@@ -39,7 +48,10 @@ func testTypos(t *testing.T, name string, test func(*typoSite)) {
 	})
 }
 
-func (s *typoSite) dial(context.Context, string, string) (net.Conn, error) {
+func (s *typoSite) dial(ctx context.Context, _, _ string) (net.Conn, error) {
+	if s.grpc != nil {
+		return s.grpc.DialContext(ctx)
+	}
 	client, server := net.Pipe()
 	go func() {
 		defer server.Close()
@@ -55,6 +67,7 @@ func (s *typoSite) dial(context.Context, string, string) (net.Conn, error) {
 func (s *typoSite) deploy(checks string) {
 	cfg := config(s.T, "node: {name: h1, addr: 10.0.0.1}\n"+
 		"services: [{name: web, ports: {http: 80}, deregister_after: 5m, checks: ["+checks+"]}]")
+	cfg.Lease.File = s.leaseFile
 	var err error
 	if s.registrar != nil {
 		err = s.registrar.Reload(cfg)
@@ -135,6 +148,58 @@ func TestOnlyAChangedCheckThatIsNotRecognizedIsMistyped(t *testing.T) {
 				pass(time.Minute)
 			}
 			s.wantFailure(c.want)
+		})
+	}
+}
+
+func TestOnlyAChangedCheckOfAnUnknownGRPCServiceIsMistyped(t *testing.T) {
+	const good, typo = "{grpc: http/shop.Cart}", "{grpc: http/shop.Kart}"
+	const unknown = grpc_health_v1.HealthCheckResponse_SERVICE_UNKNOWN
+	for _, c := range []struct {
+		name, after string
+		service     string // gets the status after the deployment
+		status      grpc_health_v1.HealthCheckResponse_ServingStatus
+		want        bool
+	}{
+		{"the error NotFound", typo, "shop.Cart", grpc_health_v1.HealthCheckResponse_SERVING, true},
+		{"the status SERVICE_UNKNOWN", typo, "shop.Kart", unknown, true},
+		{"the status NOT_SERVING", typo, "shop.Kart", grpc_health_v1.HealthCheckResponse_NOT_SERVING, false},
+		{"a withdrawn service", good, "shop.Cart", unknown, false},
+	} {
+		testTypos(t, c.name, func(s *typoSite) {
+			server, states := grpc.NewServer(), health.NewServer()
+			grpc_health_v1.RegisterHealthServer(server, states)
+			states.SetServingStatus("shop.Cart", grpc_health_v1.HealthCheckResponse_SERVING)
+			s.grpc = bufconn.Listen(1 << 16)
+			go server.Serve(s.grpc)
+			defer server.Stop()
+
+			s.deploy(good)
+			pass(5 * time.Second)
+			states.SetServingStatus(c.service, c.status)
+			s.deploy(c.after)
+			if c.want {
+				s.staysUsable(time.Minute)
+			} else {
+				pass(time.Minute)
+			}
+			s.wantFailure(c.want)
+		})
+	}
+}
+
+func TestARestartKeepsWhatTheInstanceLastPassedWith(t *testing.T) {
+	for before, want := range map[string]bool{"": true, "{http: /health}": true, "{http: /helth}": false} {
+		testTypos(t, "from "+before, func(s *typoSite) {
+			s.leaseFile = filepath.Join(s.TempDir(), "lease")
+			s.deploy(before)
+			pass(5 * time.Second)
+			s.registrar.Abandon()
+			s.registrar = nil
+
+			s.deploy("{http: /helth}")
+			pass(time.Minute)
+			s.wantFailure(want)
 		})
 	}
 }

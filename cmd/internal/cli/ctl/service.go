@@ -214,7 +214,7 @@ func isProtected(policy registry.Service, records []registry.Record) bool {
 // protectionNote says why a service is protected. policy may be nil.
 func protectionNote(policy *registry.Service) string {
 	if policy == nil || policy.ProtectThreshold == 0 {
-		return "Note: no instance is healthy, so those whose checks seem to be mistyped stay in traffic"
+		return "Note: no instance is healthy, so those whose checks seem to be mistyped are the last resort of lookups"
 	}
 	return "Note: too few instances are healthy, so the service's protection threshold keeps the critical " +
 		"instances in traffic"

@@ -24,8 +24,9 @@ type Observation struct {
 	Genuine []string
 	// Answered is registry.Health.Answered for these checks.
 	Answered bool
-	// Decided is set if Checks is complete. Crashed is set if nothing listens at an endpoint.
-	Decided, Crashed bool
+	// Decided is set if Checks is complete. Conclusive is set if a check fails in a way that an outage
+	// does not explain: nothing listens at an endpoint, or the health file is gone.
+	Decided, Conclusive bool
 }
 
 // Observe makes the catalog prefer the observations to the stored health, until the next call. The
@@ -119,8 +120,8 @@ func applyObservations(ch *Change, observations []Observation) {
 // amend returns a service as the observations show it, or nil if they change nothing.
 //
 // A check may fail only because of the outage, and the catalog learns of no new instances. If the
-// service would be left with nothing, a failing instance that has not crashed is therefore only
-// suspect.
+// service would be left with nothing, a failing instance is therefore only suspect, unless its
+// failure is conclusive.
 func (s *Snapshot) amend(n ServiceName, own []Observation) *ServiceView {
 	stored := s.Service(n.NS, n.Name)
 	if stored == nil {
@@ -138,7 +139,7 @@ func (s *Snapshot) amend(n ServiceName, own []Observation) *ServiceView {
 }
 
 // observing returns s with the observations applied, or nil if they change nothing. If lenient is
-// set, an instance that gets traffic and has not crashed becomes suspect instead of critical.
+// set, an instance that gets traffic becomes suspect instead of critical, unless that is conclusive.
 func (s *ServiceView) observing(own []Observation, lenient bool) *ServiceView {
 	v, changed := *s, false
 	v.Instances, v.Workers = slices.Clone(s.Instances), slices.Clone(s.Workers)
@@ -151,7 +152,7 @@ func (s *ServiceView) observing(own []Observation, lenient bool) *ServiceView {
 		if !found || !o.describes(&list[k].Instance) {
 			continue
 		}
-		if i := o.amend(list[k], lenient && list[k].Serving && !o.Crashed); i != nil {
+		if i := o.amend(list[k], lenient && list[k].Serving && !o.Conclusive); i != nil {
 			list[k], changed = i, true
 		}
 	}

@@ -36,9 +36,9 @@ func TestCatalogFollowsTheChecksOfItsHost(t *testing.T) {
 		own.Health.Checks = map[string]registry.Status{"http": own.Health.Status}
 		o := Observation{
 			Instance: own.Instance, Checks: map[string]registry.Status{"http": c.observed},
-			Decided: true, Crashed: has("crashed"),
+			Decided: true, Conclusive: has("crashed"),
 		}
-		if o.Crashed {
+		if o.Conclusive {
 			o.Genuine = []string{"http"}
 		}
 		policy := registry.Service{NS: web.NS, Name: web.Name}

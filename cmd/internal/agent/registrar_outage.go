@@ -22,26 +22,76 @@ const observeInterval = time.Second
 // followOwnChecks makes lookups follow this host's checks while their results cannot be stored or
 // read back. That lasts beyond an outage, until the registrar's next attempt.
 func (a *agent) followOwnChecks(ctx context.Context) error {
+	var own ownInstances
 	for retry.Sleep(ctx, observeInterval) {
 		services := a.cache.catalog.Load()
 		if services == nil {
 			continue
 		}
+		status, defined := a.registrar.Status(), a.registrar.Services()
+		defined = slices.DeleteFunc(defined, func(s registrar.Service) bool {
+			return slices.Contains(status.Blocked, s.Instance.Ref().String())
+		})
+		var removed []registrar.Service
+		if snap := services.Snapshot(); snap != nil && snap.Knows(catalog.NodeTopic("", a.cfg.node)) {
+			removed = own.update(snap.Node(a.cfg.node), defined)
+		}
 		var observations []catalog.Observation
-		if status := a.registrar.Status(); status.Error != "" || services.Staleness() > 0 {
+		if status.Error != "" || services.Staleness() > 0 {
 			nodeChecks := a.registrar.NodeChecks()
-			for _, s := range a.registrar.Services() {
+			for _, s := range slices.Concat(defined, removed) {
 				if status.Draining {
 					s.Instance.State = registry.StateDraining
 				}
-				if !slices.Contains(status.Blocked, s.Instance.Ref().String()) {
-					observations = append(observations, observe(&s, nodeChecks))
-				}
+				observations = append(observations, observe(&s, nodeChecks))
 			}
 		}
 		services.Observe(observations)
 	}
 	return nil
+}
+
+// ownInstances remembers the cached instances that this agent has defined. Their leases tell them
+// from instances that another program on the host has since registered under the same IDs.
+type ownInstances struct {
+	leases map[registry.Ref]int64
+}
+
+// update returns the agent's instances that are still cached but no longer defined. They are draining,
+// unless a successor has the same endpoints: the cache cannot learn of it, so its checks decide.
+func (o *ownInstances) update(cached []*catalog.InstanceView, defined []registrar.Service) []registrar.Service {
+	isDefined := map[registry.Ref]bool{}
+	for k := range defined {
+		isDefined[defined[k].Instance.Ref()] = true
+	}
+	var removed []registrar.Service
+	leases := map[registry.Ref]int64{}
+	for _, i := range cached {
+		ref := i.Instance.Ref()
+		lease, known := o.leases[ref]
+		if isDefined[ref] {
+			leases[ref] = i.Lease
+		} else if known && lease == i.Lease {
+			leases[ref], removed = lease, append(removed, successorOf(&i.Instance, defined))
+		}
+	}
+	o.leases = leases
+	return removed
+}
+
+// successorOf returns the service that has replaced old, under old's ID, or else old as draining.
+func successorOf(old *registry.Instance, defined []registrar.Service) registrar.Service {
+	sameAddress := func(a, b registry.Endpoint) bool { return a.Addr == b.Addr && a.Port == b.Port }
+	for _, s := range defined {
+		in := &s.Instance
+		if in.NS == old.NS && in.Svc == old.Svc && slices.EqualFunc(in.Endpoints, old.Endpoints, sameAddress) {
+			in.ID = old.ID
+			return s
+		}
+	}
+	s := registrar.Service{Instance: *old}
+	s.Instance.State = registry.StateDraining
+	return s
 }
 
 func observe(s *registrar.Service, nodeChecks []registrar.NodeCheck) catalog.Observation {
@@ -62,7 +112,9 @@ func observe(s *registrar.Service, nodeChecks []registrar.NodeCheck) catalog.Obs
 	for _, c := range s.Checks {
 		add(c.Check.ID, c.State)
 		o.Answered = o.Answered || (c.State.Decided && c.State.Answered)
-		o.Crashed = o.Crashed || (c.State.Refused && !c.State.Status.Serving() && probesEndpoint(s, &c.Check))
+		// A check that has never passed may be mistyped.
+		gone := (c.State.Unrecognized && c.State.Served) || (c.State.Refused && probesEndpoint(s, &c.Check))
+		o.Conclusive = o.Conclusive || (gone && !c.State.Status.Serving())
 	}
 	for _, c := range nodeChecks {
 		add(hostrecord.NodeCheckPrefix+c.ID, c.State)

@@ -76,3 +76,46 @@ services:
 	failing.Store(false)
 	awaitOwnInstance(true)
 }
+
+func TestWithdrawnInstancesLeaveDuringAnOutage(t *testing.T) {
+	f := newFixture(t)
+	f.write("up", "")
+	f.write("health", "")
+	app := httptest.NewServer(http.FileServer(http.Dir(f.dir)))
+	defer app.Close()
+	define := func(service, id, path string) string {
+		return fmt.Sprintf("- {name: %s, id: %s, ports: {http: %d}, checks: [{http: %s, interval: 1s, fall: 1}]}\n",
+			service, id, app.Listener.Addr().(*net.TCPAddr).Port, path)
+	}
+	settings := withReaders + "node-addr: 127.0.0.1\nservices:\n" + define("file", "a", "/health")
+	f.start(settings + define("removed", "a", "/up") + define("replaced", "a", "/up") + define("typo", "a", "/up"))
+	for _, service := range []string{"file", "removed", "replaced", "typo"} {
+		f.awaitAnswer(service+".svc.muster.internal.", "127.0.0.1")
+	}
+	awaitGone := func(service string) {
+		f.Helper()
+		f.await(service+" has left", func() bool {
+			return !strings.Contains(f.dig(service+".svc.muster.internal."), "127.0.0.1")
+		})
+	}
+
+	f.stopMember()
+	f.awaitAnswer("file.svc.muster.internal.", "Stale Answer")
+	f.ok(os.Remove(f.path("health")))
+	awaitGone("file")
+
+	f.configure(settings + define("replaced", "b", "/up") + define("typo", "a", "/pu"))
+	f.done(f.command("reload"))
+	awaitGone("removed")
+	f.wantReply("http-listen", "GET /v1/services/replaced", http.StatusOK, "127.0.0.1")
+	f.await("the instance with a mistyped check is suspect", func() bool {
+		r := f.send("http-listen", "GET /v1/services/typo")
+		defer r.Body.Close()
+		body, err := io.ReadAll(r.Body)
+		f.ok(err)
+		return strings.Contains(string(body), "SUSPECT")
+	})
+
+	f.ok(os.Remove(f.path("up")))
+	awaitGone("replaced")
+}

@@ -95,14 +95,21 @@ func (p parts) longest() Override {
 
 // with returns p after o has replaced its author's earlier override and any other weight.
 func (p parts) with(o Override, now time.Time) (parts, error) {
-	others := p.except(p.by(o.By)).drains()
-	live := others.live(now)
-	if len(live) == 0 {
-		return parts{o}, nil
+	others := p.except(p.by(o.By))
+	if o.Admin == "" {
+		live := others.drains().live(now)
+		if len(live) == 0 {
+			return parts{o}, nil
+		}
+		if drain := live.longest(); o.UntilUnix > drain.UntilUnix {
+			return nil, fmt.Errorf("%w (%s): set the weight after the drain, or end the drain first",
+				ErrDrained, drain.Describe())
+		}
 	}
-	if drain := live.longest(); o.Admin == "" && o.UntilUnix > drain.UntilUnix {
-		return nil, fmt.Errorf("%w (%s): set the weight after the drain, or end the drain first",
-			ErrDrained, drain.Describe())
+	for i := range others {
+		if others[i].Admin == "" { // it stays as an expired part, also for a clock that is behind
+			others[i].UntilUnix = min(others[i].UntilUnix, now.Add(-2*maxSkew).Unix())
+		}
 	}
 	return others.plus(o), nil
 }

@@ -54,6 +54,10 @@ func TestADrainOutlastsTheOverridesOfOtherAuthors(t *testing.T) {
 		{"eve resume", "[] [] none"},
 		{"ann drain 8", "drain/0 ann 8h"},
 		{"ann weight 9", "/5 ann 9h"},
+		{"bob drain 1", "drain/0 bob 1h"},
+		{"bob drain 2", "drain/0 bob 2h"},
+		{"ann resume", "[] [bob] drain/0 bob 2h"},
+		{"ann resume", "[bob] [] none"},
 	} {
 		var by, what, got string
 		var hours time.Duration

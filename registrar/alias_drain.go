@@ -24,3 +24,10 @@ func (r *Registrar) isOutOnPurpose(ctx context.Context, s *Service) bool {
 func followsDrain(checks []NodeCheck) bool {
 	return slices.ContainsFunc(checks, func(c NodeCheck) bool { return c.State.Drained })
 }
+
+// followDrain drains w along with the targets of an alias check, unless it is already draining.
+func (w *desiredRecord) followDrain() {
+	if w.instance.State != registry.StateDraining {
+		w.instance.State, w.instance.FollowsDrain = registry.StateDraining, true
+	}
+}

@@ -123,7 +123,7 @@ func computeDesired(
 			v := summarizeChecks(&d, states, t, adopted[ref], now)
 			w.probing, w.unprobed = v.probing, v.unprobed
 			if v.drained {
-				w.instance.State = registry.StateDraining
+				w.followDrain()
 			}
 			t.apply(&w, v, adopted[ref], now)
 			if v.lapsed && !t.displacing {
@@ -232,7 +232,7 @@ func (t *healthTracker) apply(w *desiredRecord, v checkSummary, adopted bool, no
 	if !open {
 		// The instance has never received traffic, so it stays in the starting state even during a
 		// drain.
-		w.instance.State = registry.StateStarting
+		w.instance.State, w.instance.FollowsDrain = registry.StateStarting, false
 		reason = startingReason(v.failing, v.output, len(h.Checks) > 1)
 		if v.localOutput != "" {
 			w.localReason = startingReason(v.failing, v.localOutput, len(h.Checks) > 1)

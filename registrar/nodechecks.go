@@ -221,7 +221,7 @@ func (w *desiredRecord) addNodeChecks(checks []NodeCheck, stored *storedRecord, 
 	}
 	w.health = withNodeStatuses(w.health, statuses, since)
 	if followsDrain(checks) && w.instance.State != registry.StateStarting {
-		w.instance.State = registry.StateDraining
+		w.followDrain()
 	}
 }
 

@@ -125,6 +125,9 @@ type Instance struct {
 	Locality Locality
 	// State is the lifecycle state that the instance declares.
 	State State
+	// FollowsDrain is set if the instance is draining only because the targets of an alias check are
+	// drained. Unlike a shutdown, that may last.
+	FollowsDrain bool
 	// DNSTTLHint, if not 0, asks DNS servers for a TTL of at most this many seconds, so that cached
 	// answers expire while the instance drains. The smallest hint of a service's instances applies
 	// to the whole service, unless its policy or the DNS server's configuration sets a TTL.

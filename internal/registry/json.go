@@ -344,6 +344,8 @@ func (i *Instance) decodeMember(key, val string) (err error) {
 		if int(u) == len(stateNames) {
 			i.newerState = val
 		}
+	case "follows_drain":
+		i.FollowsDrain, err = parseBool(val)
 	case "dns_ttl_hint", "dnsTtlHint":
 		i.DNSTTLHint, err = u32(val)
 	case "start_unix_ms", "startUnixMs":

@@ -36,6 +36,7 @@ services:
 					all, _, err := reg.List(f.ctx, "default", svc)
 					return err == nil && len(all) == 1 &&
 						registry.Effective(&all[0].Instance, all[0].Health, nil, false) == want &&
+						all[0].Instance.FollowsDrain == (want == registry.StatusDraining) &&
 						all[0].Health.Status.Serving() == (want != registry.StatusCritical)
 				})
 			}

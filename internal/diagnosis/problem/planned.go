@@ -138,7 +138,8 @@ func (e *evaluation) tallyDrains(c *census, record *hostrecord.Vanished) (t tall
 // onlyDrained reports whether drains alone have left a service without a healthy instance, apart
 // from any lost host. The record may be nil.
 func (e *evaluation) onlyDrained(c *census, record *hostrecord.Vanished) bool {
-	if c.count.Verdict() == verdict.Down || e.stuck(c) {
+	unexplained := slices.DeleteFunc(c.in(changing), followsDrain)
+	if c.count.Verdict() == verdict.Down || slices.ContainsFunc(unexplained, e.overdue) {
 		return false
 	}
 	if record != nil && (record.Outage || record.Cause == hostrecord.CauseCrashed ||
@@ -146,7 +147,13 @@ func (e *evaluation) onlyDrained(c *census, record *hostrecord.Vanished) bool {
 		return false
 	}
 	t := e.tallyDrains(c, record)
-	return (t.Key != "" || c.count[withdrawn] > 0) && !t.undrainedLeft && t.Healthy >= e.minHealthy(c.name())
+	drained := t.Key != "" || c.count[withdrawn] > 0 || len(unexplained) < c.count[changing]
+	return drained && !t.undrainedLeft && t.Healthy >= e.minHealthy(c.name())
+}
+
+// followsDrain reports whether an instance is drained along with the targets of an alias check.
+func followsDrain(i *catalog.InstanceView) bool {
+	return i.Instance.State == registry.StateDraining && i.Instance.FollowsDrain
 }
 
 // Drain returns the drain that the leader should record for a service, or nil. The registry must be

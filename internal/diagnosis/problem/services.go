@@ -279,6 +279,8 @@ func addInstanceCause(p *Problem, c *census, cond condition, i *catalog.Instance
 		kind, args = withOverride(kind, args, i.Override)
 	case cond == concealed:
 		kind, remedy = "cause.instance_concealed", "remedy.service_concealed"
+	case cond == changing && followsDrain(i):
+		kind, remedy = "cause.instance_follows_drain", "remedy.service_follows_drain"
 	case cond == changing && i.Instance.State == registry.StateDraining:
 		kind, remedy = "cause.instance_draining", "remedy.service_draining"
 	case cond == changing:

@@ -110,6 +110,8 @@ func (s *serviceBuilder) registration(c change, ref registry.Ref) Event {
 	case err == nil && c.old.Lease() != c.now.Lease():
 		level, kind = warn, "instance.taken_over"
 	case err == nil && old.State == in.State, in.State > registry.StateDraining:
+	case in.State == registry.StateDraining && in.FollowsDrain:
+		kind = "instance.follows_drain"
 	case in.State == registry.StateDraining:
 		kind = "instance.stopping"
 	case in.State == registry.StateStarting:

@@ -36,7 +36,8 @@ func TestQueryIsAppliedOrRejected(t *testing.T) {
 		{"/v1/sd/prometheus?service=web&service=Api", 200, "a b c d"},
 		{"/v1/sd/prometheus?service=db&port=Admin&port=http", 200, "e"},
 
-		{"/v1/services/web?tags=v1", 400, `parameter \"tags\" is unknown: GET /v1/services/{service} accepts tag, zone, status, min_rev, rev`},
+		{"/v1/services/web?tags=v1", 400, `parameter \"tags\" is unknown: ` +
+			`GET /v1/services/{service} accepts tag, zone, status, port, min_rev, rev`},
 		{"/v1/services/web?min_rev=1&min_rev=2", 400, "given 2 times"},
 		{"/v1/services/web?" + strings.Repeat("zone=z1&", maxRepeated) + "tag=v1", 200, "a"},
 		{"/v1/services/web?" + strings.Repeat("zone=z1&", maxRepeated+1) + "tag=v1", 400, "1000 are allowed"},

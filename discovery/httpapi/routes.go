@@ -72,6 +72,7 @@ func routes() []route {
 		tag,
 		{name: "zone", doc: "Select only instances in this zone. If repeated, instances may be in any of the zones.", many: true},
 		{name: "status", doc: "Select only instances with this status. May be repeated. The value 'any' selects all instances. By default, only instances that get traffic are selected.", many: true},
+		{name: "port", doc: "Select only instances that have a port with this name."},
 	}
 	resumed := param{name: "rev", doc: "For a stream: the ID of the last event received, for clients that cannot set the Last-Event-ID header.", kind: revisionParam}
 	historyIDs := param{

@@ -206,8 +206,16 @@ export class Client {
    */
   async lookup(service, port = '') {
     if (port && typeof port === 'object') throw new TypeError("lookup has no options: pass a port's name, as in 'http'")
-    const ask = async () => this.#found.set(service, await this.request('GET', `/v1/services/${quote(service)}`))
-    if (!this.#found.has(service)) await this.#retry(ask, 2 * TIMEOUT)
+    const path = `/v1/services/${quote(service)}`
+    const lookup = port ? `${path}?port=${quote(port)}` : path
+    const ask = async () => {
+      const found = await this.request('GET', lookup).catch((error) => {
+        if (error.status !== 400 || !port) throw error
+        return this.request('GET', path) // a server of 0.9 cannot filter by port
+      })
+      this.#found.set(lookup, found)
+    }
+    if (!this.#found.has(lookup)) await this.#retry(ask, 2 * TIMEOUT)
     else {
       // A late answer serves the next lookup.
       await Promise.race([ask(), delay(STALE_AFTER * 1000, undefined, { ref: false })]).catch((error) => {
@@ -215,7 +223,7 @@ export class Client {
       })
     }
 
-    return (this.#found.get(service)?.instances ?? [])
+    return (this.#found.get(lookup)?.instances ?? [])
       .flatMap((instance) => instance.endpoints?.find((e) => !port || e.name === port) ?? [])
       .map((e) => (e.addr.includes(':') ? `[${e.addr}]:${e.port}` : `${e.addr}:${e.port}`))
   }

@@ -168,7 +168,7 @@ class Client:
         if login and ":" not in login:
             login += ":" + os.environ.get("MUSTERCTL_PASSWORD", "")
         self._headers = {"Authorization": "Basic " + _encode(login)} if login else {}
-        self._found: dict[str, Any] = {}  # the last lookup of each service
+        self._found: dict[str, Any] = {}  # the last answer to each lookup
         self._ca = ca and os.path.abspath(ca)
         self._tls = _load_ca(ca) if any(u.startswith("https:") for u in (self.url, self.keys_url)) else None
         self._handling: dict[object, int] = {}  # the process that handles each item or message
@@ -216,16 +216,24 @@ class Client:
     def lookup(self, service: str, port: str = "") -> list[str]:
         """Returns HOST:PORT of each instance that gets traffic. During an outage, they may be outdated."""
 
-        def ask() -> None:
-            self._found[service] = self.request("GET", f"/v1/services/{_quote(service)}")
+        path = f"/v1/services/{_quote(service)}"
+        lookup = f"{path}?port={_quote(port)}" if port else path
 
-        if service not in self._found:
+        def ask() -> None:
+            try:
+                self._found[lookup] = self.request("GET", lookup)
+            except Error as error:
+                if error.status != 400 or not port:
+                    raise
+                self._found[lookup] = self.request("GET", path)  # a server of 0.9 cannot filter by port
+
+        if lookup not in self._found:
             self._retry(ask, 2 * TIMEOUT)
         else:
             _try_briefly(ask)  # a late answer serves the next lookup
 
         addresses = []
-        for instance in self._found[service]["instances"]:
+        for instance in self._found[lookup]["instances"]:
             for e in [e for e in instance.get("endpoints") or [] if port in ("", e.get("name"))][:1]:
                 addresses.append(f"[{e['addr']}]:{e['port']}" if ":" in e["addr"] else f"{e['addr']}:{e['port']}")
         return addresses

@@ -100,6 +100,30 @@ func TestAllLookupsChooseAlike(t *testing.T) {
 	}
 }
 
+func TestAPortNameFindsAStandbyInPythonAndNode(t *testing.T) {
+	t.Parallel()
+	prereq.Programs(t, "python3", "node")
+	c := situation{name: "db", instances: "a; b priority=20 ports=http:8080,ro:5433; c priority=30 ports=ro:5433"}
+	site := newLookupSite(t, []situation{c})
+	withPort := strings.NewReplacer("lookup(name)", "lookup(name, 'ro')").Replace
+
+	for _, command := range [][]string{
+		{"python3", "-B", "-c", withPort(pythonLookups)},
+		{"node", "--input-type=module", "-e", withPort(nodeLookups)},
+	} {
+		err := poll.Every(waitTimeout, 200*time.Millisecond, func() error {
+			addresses, err := site.scriptLookup(command[0], command[1:]...)(c)
+			if err != nil {
+				return err
+			}
+			return compareInstances(addresses, "b:5433")
+		})
+		if err != nil {
+			t.Errorf("%s: %v", command[0], err)
+		}
+	}
+}
+
 // A lookupReader is one way to look a service up.
 type lookupReader struct {
 	name string

@@ -42,6 +42,8 @@ type pass struct {
 
 	// emptyKeys holds the required keys that have a blank value.
 	emptyKeys []string
+	// demoted is set if an instance that a query selects has answered a check with a failure.
+	demoted bool
 	// followed is set once a query for services has been answered from a usable registry.
 	followed bool
 	// missing is the error of a query that has neither a current nor an earlier result.

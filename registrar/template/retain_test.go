@@ -3,6 +3,7 @@
 package template
 
 import (
+	"os"
 	"testing"
 	"time"
 
@@ -129,5 +130,18 @@ func TestTheLastInstancesStayThroughARebootOfTheirHost(t *testing.T) {
 			<-time.After(bootTime + recheck)
 			r.expect("[]", "current")
 		}
+	})
+}
+
+func TestAnUnknownFileIsReplacedOnceAnInstanceAnswersWithAFailure(t *testing.T) {
+	inBubble(t, listWeb, func(r *rig) {
+		must.Get(0, os.WriteFile(r.file.Dest, []byte("[web1]"), 0o600))
+		r.register("web1", 0, up)
+		r.put(refOf("web1").HealthKey(), `{"status":"CRITICAL"}`)
+		r.start()
+		r.expect("[web1]", "kept: none of the template's services")
+
+		r.put(refOf("web1").HealthKey(), `{"status":"CRITICAL","answered":true}`)
+		r.expect("[]", "current")
 	})
 }

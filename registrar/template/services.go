@@ -111,6 +111,7 @@ func (p *pass) resolve(key string, q query, name catalog.ServiceName) []instance
 			item.DC = site.DC
 			list = append(list, item)
 		}
+		p.demoted = p.demoted || (q.tagged(&i.Instance) && answeredWithFailure(i))
 	}
 	q.sort(list)
 	switch list = p.retain(key, q, list); {

@@ -51,7 +51,7 @@ func (p *aliasPart) probe(ctx context.Context, c registry.Check) probe.Result {
 	case service == nil:
 		return probe.Result{Status: registry.StatusCritical, Output: c.Target + " is not registered", NotFound: true}
 	}
-	best, provisional := registry.StatusCritical, false
+	best, provisional, answered := registry.StatusCritical, false, false
 	var targets, drained int
 	for _, v := range service.WithWorkers() {
 		if one && v.Instance.ID != id {
@@ -60,6 +60,8 @@ func (p *aliasPart) probe(ctx context.Context, c registry.Check) probe.Result {
 		targets++
 		if v.Status == registry.StatusDraining || v.Status == registry.StatusMaintenance {
 			drained++
+		} else if v.Health != nil && v.Health.Answered {
+			answered = true
 		}
 		provisional = provisional || (v.Status == registry.StatusCritical && v.Health.FailsProvisionally())
 		if v.Status.Serving() && best != registry.StatusPassing {
@@ -73,7 +75,10 @@ func (p *aliasPart) probe(ctx context.Context, c registry.Check) probe.Result {
 		return probe.DrainedTarget(c.Target)
 	}
 	// An alias check can end sessions, so it waits until its target's failure is confirmed.
-	return probe.Result{Status: best, Undecided: provisional && !best.Serving(), Output: fmt.Sprintf("%s is %s", c.Target, best)}
+	return probe.Result{
+		Status: best, Undecided: provisional && !best.Serving(), Answered: answered,
+		Output: fmt.Sprintf("%s is %s", c.Target, best),
+	}
 }
 
 // drainTimeout limits how long an outage delays an alias check of a local service.

@@ -18,6 +18,11 @@ import (
 
 var errServiceUnreadable = errors.New("cannot read the service")
 
+// unreadableService does not wrap the server's error, whose text [message] would print alone.
+func unreadableService(name string) error {
+	return fmt.Errorf("%w %s to check its health: permission denied", errServiceUnreadable, name)
+}
+
 // serviceHealth judges a rollout's stages by the readers' own instances, and by all instances of
 // some services. It takes the earlier state from the store's history, so a resumed rollout notices
 // harm that was done meanwhile.
@@ -26,7 +31,7 @@ type serviceHealth struct {
 	client   *sdk.Client
 	registry *registry.Registry
 	timeout  time.Duration // of each request
-	// allowExits lets fewer than half of a service's instances leave without a drain.
+	// allowExits lets healthy instances leave without a drain, but fewer than half of each of services.
 	allowExits bool
 	fixedPause bool // --pause is set
 
@@ -35,9 +40,6 @@ type serviceHealth struct {
 	// healthy holds the instances that were healthy at the revision offered or, for a reader's own,
 	// when that got the value.
 	healthy map[registry.Ref]sighting
-	// original holds the instances that were healthy when their service was first watched, including
-	// those that cannot veto.
-	original map[registry.Ref]bool
 	// watched holds the last sighting of each instance that has been healthy since then.
 	watched map[registry.Ref]sighting
 	outages map[registry.Ref]outages
@@ -144,7 +146,7 @@ func (h *serviceHealth) open(ctx context.Context, v *invocation, offer *configre
 
 		switch {
 		case errors.Is(err, sdk.ErrPermissionDenied):
-			return fmt.Errorf("%w %s: %w", errServiceUnreadable, name, err)
+			return unreadableService(name)
 		case err != nil:
 			return err
 		case !known:
@@ -283,11 +285,7 @@ func (h *serviceHealth) begin(ctx context.Context, offered int64) error {
 	}
 
 	h.offered, h.healthy, h.watched = offered, instances, maps.Clone(instances)
-	h.outages, h.original = make(map[registry.Ref]outages), make(map[registry.Ref]bool)
-	h.own = newOwnInstances()
-	for ref := range instances {
-		h.original[ref] = true
-	}
+	h.outages, h.own = make(map[registry.Ref]outages), newOwnInstances()
 	return nil
 }
 

@@ -156,7 +156,7 @@ func TestAnUnreadableServiceIsRefusedBeforeTheOffer(t *testing.T) {
 
 	const grant = "role set ROLE --keep --publish PREFIX"
 	r.run("new", publishAtOnce+" --service web -w json --user narrow:pw", exitError, "not-started", grant)
-	r.run("new", publishAtOnce+" -w json --user narrow:pw", exitError, "not-started", grant)
+	r.run("new", publishAtOnce+" -w json --user narrow:pw", exitError, "not-started", grant, "service web.default")
 	r.run("new", publishAtOnce+" --dry-run --user narrow:pw", 0, "could not publish")
 	r.run("old", publishAtOnce+" --user narrow:pw", 0, "already has this value")
 	r.run("new", publishAtOnce+" --service web --user ci:pw", 0, "Published")

@@ -3,7 +3,6 @@ package ctl
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -21,6 +20,8 @@ type ownInstances struct {
 	// asked holds those whose readers have got the value or are about to, as of the offer's step.
 	asked map[registry.Ref]bool
 	step  int64
+	// admit is the highest rank that the offer admitted at that step.
+	admit int64
 }
 
 func newOwnInstances() ownInstances {
@@ -65,7 +66,7 @@ func (h *serviceHealth) timingsOf(ctx context.Context, refs map[registry.Ref]boo
 		name := service.Svc + "." + service.NS
 		instances, err := h.list(ctx, 0, service)
 		if errors.Is(err, sdk.ErrPermissionDenied) {
-			err = fmt.Errorf("%w %s, to which a reader belongs: %w", errServiceUnreadable, name, err)
+			err = unreadableService(name)
 		}
 		if err != nil {
 			return nil, err
@@ -93,6 +94,9 @@ func (h *serviceHealth) follow(ctx context.Context, s rollout.Status, o *rollout
 		}
 		for ref := range instancesOf(r) {
 			asked[ref] = true
+			if s.Offer.Admits(r.Rank) && r.Rank > h.own.admit && r.Rank < s.Offer.ID {
+				h.allowWarmUp(ref)
+			}
 			if !h.mayVeto(ref) && !admitted[ref] && s.Offer.Admits(r.Rank) {
 				admitted[ref], h.own.free[ref] = true, s.IsBystander(r) // the oldest reader decides
 			}
@@ -120,8 +124,17 @@ func (h *serviceHealth) follow(ctx context.Context, s rollout.Status, o *rollout
 			o.Pause = max(o.Pause, defaultPause(timings))
 		}
 	}
-	h.own.asked, h.own.step = asked, s.Offer.Step
+	h.own.asked, h.own.step, h.own.admit = asked, s.Offer.Step, s.Offer.Admit
 	return nil
+}
+
+// allowWarmUp forgets an instance's failures when one more of its readers gets the value. Workers that
+// share an instance warm up in different stages, which is no crash loop.
+func (h *serviceHealth) allowWarmUp(ref registry.Ref) {
+	if o, ok := h.outages[ref]; ok {
+		o.failures = 0
+		h.outages[ref] = o
+	}
 }
 
 // watchFrom lets instances veto if they become worse than at the revision at which their readers got
@@ -135,11 +148,7 @@ func (h *serviceHealth) watchFrom(ctx context.Context, revision int64, refs map[
 		return err
 	}
 
-	known := h.otherServices(h.own.trying)
 	for ref, s := range instances {
-		if !slices.Contains(known, serviceOf(ref)) {
-			h.original[ref] = true
-		}
 		if refs[ref] {
 			h.healthy[ref], h.watched[ref] = s, s
 		}

@@ -3,6 +3,7 @@ package ctl
 import (
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -15,10 +16,17 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// ownReader starts the reader of a process that owns the instance web/id, and calls apply for
-// an offered value. It writes its own reports, because Go's readers name all instances of the test.
+// ownReader announces the instance web/id, and starts its reader.
 func (r settingRig) ownReader(id string, apply func(*discovery.Announcement)) *discovery.Announcement {
-	ctx, a := r.t.Context(), r.announce(id)
+	a := r.announce(id)
+	r.readerOf(a, id, apply)
+	return a
+}
+
+// readerOf starts a reader on the host id that names a as its own, and calls apply for an offered
+// value. It writes its own reports, because Go's readers name all instances of the test.
+func (r settingRig) readerOf(a *discovery.Announcement, id string, apply func(*discovery.Announcement)) {
+	ctx := r.t.Context()
 	lease, err := r.client.Grant(ctx, time.Hour)
 	r.check(err)
 	record := configrecord.ReportPrefix("app/k") + id
@@ -40,7 +48,8 @@ func (r settingRig) ownReader(id string, apply func(*discovery.Announcement)) *d
 			}
 			return nil
 		})
-		report.Host, report.Program, report.Instances = id, "shop", "malformed "+announced.Name("default", "web", id)
+		report.Host, report.Program = id, "shop"
+		report.Instances = "malformed " + announced.Name("default", "web", a.Ref().ID)
 		r.client.Put(ctx, record, report.Encode(), sdk.WithLease(lease.ID))
 	}
 
@@ -52,7 +61,6 @@ func (r settingRig) ownReader(id string, apply func(*discovery.Announcement)) *d
 			answer()
 		}
 	})
-	return a
 }
 
 func TestOnlyTheInstancesOfReadersWithTheValueVeto(t *testing.T) {
@@ -85,6 +93,63 @@ func TestOnlyTheInstancesOfReadersWithTheValueVeto(t *testing.T) {
 				r.run("new", publishAtOnce+" "+c.flags, 0, "Published", "!not checked")
 			} else {
 				r.run("new", publishAtOnce+" "+c.flags, exitError, c.veto, "offered to 1 reader")
+			}
+		})
+	}
+}
+
+func TestEachReaderOfAnInstanceMayWarmUpOnce(t *testing.T) {
+	for name, c := range map[string]struct {
+		first, second int // the failures that each reader causes
+		flags, veto   string
+	}{
+		"each once":        {first: 1, second: 1},
+		"with --service":   {first: 1, second: 1, flags: "--service web"},
+		"the first twice":  {first: 2, veto: "has failed repeatedly"},
+		"the second twice": {first: 1, second: 2, veto: "has failed repeatedly"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newSettingRig(t)
+			a := r.announce("one")
+			for i, failures := range []int{c.first, c.second} {
+				r.readerOf(a, strconv.Itoa(i), func(*discovery.Announcement) {
+					for range failures {
+						r.check(a.Report(t.Context(), discovery.StatusCritical, "warming up"))
+						r.check(a.Report(t.Context(), discovery.StatusPassing, ""))
+					}
+				})
+			}
+
+			if c.veto == "" {
+				r.run("new", publishAtOnce+" "+c.flags, 0, "Published")
+			} else {
+				r.run("new", publishAtOnce+" "+c.flags, exitError, c.veto)
+			}
+		})
+	}
+}
+
+func TestAllowExitsLetsHealthyInstancesOfReadersLeave(t *testing.T) {
+	for name, c := range map[string]struct{ last, flags, veto string }{
+		"recycled":       {last: "p"},
+		"after failing":  {last: "c", veto: "is gone without a drain"},
+		"with --service": {last: "p", flags: "--service web", veto: "1 of 2 instances have left"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newSettingRig(t)
+			for _, id := range []string{"one", "two"} {
+				r.ownReader(id, func(a *discovery.Announcement) {
+					r.setChecks(a, c.last)
+					r.check(a.Close(t.Context()))
+				})
+			}
+
+			if c.veto == "" {
+				r.run("new", publishAtOnce+" --allow-exits "+c.flags, 0, "Published")
+			} else {
+				r.run("new", publishAtOnce+" --allow-exits "+c.flags, exitError, c.veto)
 			}
 		})
 	}

@@ -48,20 +48,22 @@ type departure struct {
 
 // judgeDepartures returns a veto if at least half of a service's instances have left. Replacements
 // count only if they have left too, since they would otherwise hide a value that ends every copy.
+// It judges only h.services, because recycled workers with their own instances all leave in time.
 func (h *serviceHealth) judgeDepartures(departures []departure) string {
 	total, left := make(map[registry.Ref]int), make(map[registry.Ref]int)
-	for ref := range h.original {
+	for ref := range h.healthy {
 		total[serviceOf(ref)]++
 	}
 	for _, d := range departures {
 		left[serviceOf(d.ref)]++
-		if !h.original[d.ref] {
+		if _, ok := h.healthy[d.ref]; !ok {
 			total[serviceOf(d.ref)]++
 		}
 	}
 
 	for _, d := range departures {
-		if service := serviceOf(d.ref); 2*left[service] >= total[service] {
+		service := serviceOf(d.ref)
+		if slices.Contains(h.services, service) && 2*left[service] >= total[service] {
 			return fmt.Sprintf("%s; %d of %d instances have left", d.veto, left[service], total[service])
 		}
 	}

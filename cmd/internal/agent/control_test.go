@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cmd/internal/agent/etcdproxy"
+	"github.com/musterhq/muster/cmd/internal/support/terminal"
 )
 
 func (f *fixture) wantOutput(want string, args ...string) {
@@ -55,6 +56,8 @@ func TestMaintenanceIsStoredOrFails(t *testing.T) {
 	f.wantOutput("by ann", "maintenance")
 	f.wantOutput("by ann: new kernel", "maintenance", "on", "--by", "bob", "--for", "1m")
 	f.wantOutput("kept maintenance until", "maintenance", "off", "--by", "bob")
+	f.wantOutput("by ann: new kernel", "maintenance", "on", "--by", terminal.Author(), "--for", "1m") // as ctl does
+	f.wantOutput("kept maintenance until", "maintenance", "off")
 	f.wantOutput("by ann: new kernel", "maintenance", "off")
 	f.wantOutput("not in maintenance", "maintenance")
 	f.enableAuth()

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"io"
-	"os"
 	"strings"
 	"time"
 
@@ -158,13 +157,13 @@ argument it shows the current state. 'muster ctl node drain --maintenance' and '
 			if len(args) == 0 && (cmd.Flags().Changed("for") || q.Reason != "") {
 				return errors.New("nothing was changed: specify 'maintenance on' or 'maintenance off'")
 			}
-			q.Action, q.By = strings.Join(args, ""), cmp.Or(q.By, os.Getenv("SUDO_USER"), os.Getenv("USER"), "muster agent")
+			q.Action, q.By = strings.Join(args, ""), cmp.Or(q.By, terminal.Author())
 			return r.print(cmd, "maintenance", q)
 		},
 	}
 	r.addFlags(cmd, controlTimeout)
 	cmd.Flags().DurationVar(&q.For, "for", 24*time.Hour, "how long the maintenance lasts")
 	cmd.Flags().StringVar(&q.Reason, "reason", "", "reason to show to other operators")
-	cmd.Flags().StringVar(&q.By, "by", "", "operator name to record (default your login name)")
+	cmd.Flags().StringVar(&q.By, "by", "", "author of the change (default: USER@HOST)")
 	return cmd
 }

@@ -1,17 +1,17 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"os/user"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/cmd/internal/support/terminal"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
@@ -35,15 +35,7 @@ func (d *overrideFlags) addAuthorFlags(fs *pflag.FlagSet) {
 
 // override returns o with its author and reason filled in.
 func (d *overrideFlags) override(o registry.Override) registry.Override {
-	o.Reason, o.By = d.reason, d.by
-	if o.By == "" {
-		if u, err := user.Current(); err == nil {
-			o.By = u.Username
-		}
-		if host, err := os.Hostname(); err == nil {
-			o.By += "@" + host
-		}
-	}
+	o.Reason, o.By = d.reason, cmp.Or(d.by, terminal.Author())
 	return o
 }
 

@@ -1,4 +1,4 @@
-// Package terminal detects terminals and reports the progress of slow commands.
+// Package terminal detects terminals, names their user, and reports the progress of slow commands.
 package terminal
 
 import (

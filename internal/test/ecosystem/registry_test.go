@@ -79,7 +79,7 @@ func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
 		{"", "GET", one, "", `"addr":"10.0.0.7"`},
 		{"", "PUT", one + "/health", `{"status":"warning","reason":"slow"}`, ""},
 		{"", "PUT", one + "/drain", `{"for":60,"by":"ann","reason":"new disk"}`, `"by":"ann"`},
-		{"", "PUT", one + "/override", `{"weight":7}`, `"weight":7`},
+		{"", "PUT", one + "/override", `{"weight":7,"by":"ann"}`, `"weight":7`},
 		{"", "DELETE", one + "/override", "", ""},
 		{"/v1/nodes", "GET", "/v1/nodes", "", `{"node":"h1","instances":1`},
 		{"/v1/nodes/{node}/override", "PUT", "/v1/nodes/h1/override", `{"state":"maintenance"}`, `"state":"maintenance"`},

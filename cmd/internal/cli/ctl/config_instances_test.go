@@ -212,3 +212,19 @@ func TestAnEmptyValueIsPublishedOnlyOnPurpose(t *testing.T) {
 	r.run("", command+" --allow-empty", 0, "Published")
 	r.run("", publishAtOnce+" --allow-empty", 0, "already has this value")
 }
+
+func TestWhiteSpaceAloneCountsAsAnEmptyValue(t *testing.T) {
+	r := newSettingRig(t)
+	r.follow(r.client, "h1")
+	file := filepath.Join(t.TempDir(), "blank")
+	for _, blank := range []string{"\n", " \t\r\n"} {
+		r.check(os.WriteFile(file, []byte(blank), 0o600))
+		r.run("", "config publish app/k "+file+" --dry-run", exitInput, "blank holds only white space")
+		r.run(blank, publishAtOnce, exitInput, "standard input holds only white space", "--allow-empty")
+	}
+	r.run("", "get app/k", 0, "old")
+
+	r.run("\n", publishAtOnce+" --allow-empty", 0, "Published")
+	r.run(" new\n", publishAtOnce, 0, "Published")
+	r.run("", "get app/k", 0, " new\n")
+}

@@ -65,7 +65,7 @@ the same value; 3 the file is unreadable, empty or too large; 75 another value i
 			rollout.CheckDelay.String()+", or longer for slow checks")
 	f.StringArrayVar(&p.services, "service", nil,
 		"let all instances of this `service` veto each stage, besides the readers' own; may be repeated")
-	f.BoolVar(&p.allowEmpty, "allow-empty", false, "publish the value even if it is empty")
+	f.BoolVar(&p.allowEmpty, "allow-empty", false, "publish the value even if it is empty or only white space")
 	f.BoolVar(&p.options.AllowExits, "allow-exits", false,
 		"tolerate readers that exit normally, such as recycled workers")
 	f.BoolVar(&p.options.ReplaceAbandoned, "replace-abandoned", false,
@@ -94,12 +94,15 @@ func (p *publication) publish(ctx context.Context, args []string) error {
 	if err != nil {
 		return withHint(exitInput, err, "nothing was offered")
 	}
-	if len(value) == 0 && !p.allowEmpty { // whatever produced it has probably failed
-		source := args[1]
+	if len(bytes.TrimSpace(value)) == 0 && !p.allowEmpty { // whatever produced it has probably failed
+		source, problem := args[1], "is empty"
 		if source == "-" {
 			source = "standard input"
 		}
-		return withHint(exitInput, fmt.Errorf("%s is empty", source),
+		if len(value) > 0 {
+			problem = "holds only white space"
+		}
+		return withHint(exitInput, fmt.Errorf("%s %s", source, problem),
 			"nothing was offered; to publish an empty value, add --allow-empty")
 	}
 	s, err := p.v.readSetting(ctx, args[0])

@@ -136,6 +136,13 @@ func (d *draft) prepare(ctx context.Context) {
 	}
 }
 
+// held reports whether the file has returned to its accepted content, and the command has not
+// succeeded since.
+func (d *draft) held() bool {
+	a := d.w.state.Accepted
+	return a != nil && d.differs && !d.w.holds(d.out) && d.w.holds(a.Data)
+}
+
 func (d *draft) needsCommand() bool {
 	w := d.w
 	return d.due && !d.cutOff && (d.awaitsVerdict || w.state.ReloadDue || w.settings.restored)
@@ -164,7 +171,7 @@ func (d *draft) finish(ctx context.Context, failed error) (refused bool) {
 	}
 	if failed != nil && !errors.Is(d.err, errRejected) {
 		outcome := errCommand
-		if a := w.state.Accepted; a != nil && d.err == nil && d.differs && !w.holds(d.out) && w.holds(a.Data) {
+		if d.err == nil && d.held() {
 			outcome = errHeld
 		}
 		d.due, d.err = true, fmt.Errorf("%w: %w", outcome, failed)

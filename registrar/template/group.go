@@ -159,17 +159,17 @@ func (g *group) apply(ctx context.Context, drafts []*draft) (refused bool) {
 	}
 
 	// Rejected content may only have lacked the new content of another file, which may have been
-	// rejected too. It must not fail an offer, though.
+	// rejected too, or held back with it. Neither must fail an offer, though.
 	offering := slices.ContainsFunc(drafts, (*draft).loadsOffer)
 	news := slices.ContainsFunc(changes, func(c *change) bool {
 		return slices.ContainsFunc(c.drafts, func(d *draft) bool { return d.ready && d.differs })
 	})
 	for _, c := range changes {
 		switch {
-		case !c.rejected:
-		case offering:
+		case c.rejected && offering:
 			c.postpone()
-		case news && !c.checked:
+		case offering || !news || c.checked:
+		case c.rejected || slices.ContainsFunc(c.drafts, (*draft).held):
 			c.check(ctx)
 		}
 	}

@@ -299,6 +299,19 @@ func TestAStoppedProgramFindsFilesThatWorkTogether(t *testing.T) {
 	}
 }
 
+func TestAHeldFileGoesInWithTheRepairOfTheRejectedOne(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.put("cert", "bad")
+		elapse(time.Hour)
+		s.write(filepath.Join(s.dir, "down"), "")
+		s.put("key", "1")
+		elapse(10 * time.Minute)
+		s.expectFiles("0/0/0")
+		s.put("cert", "1")
+		s.expectFiles("1/1/0")
+	})
+}
+
 func TestAStoppedProgramFindsNewInstancesBesideARejectedFile(t *testing.T) {
 	withSite(t, func(s *site) {
 		s.files[0].Contents, s.files[1].Contents = listWeb, listWeb

@@ -85,10 +85,10 @@ func badInput(format string, args ...any) error {
 // readTxn reads a transaction's three sections: the conditions, the requests to run if they hold,
 // and the requests to run otherwise.
 func readTxn(in io.Reader, prompt func(string), asEtcdctl bool) (*pb.TxnRequest, error) {
-	lines := &txnInput{Reader: bufio.NewReader(in)}
+	lines := bufio.NewReader(in)
 	req := &pb.TxnRequest{}
 	prompt("compares:")
-	err := lines.readSection(func(line string) error {
+	err := readSection(lines, func(line string) error {
 		c, err := parseCompare(line)
 		req.Compare = append(req.Compare, c)
 		return err
@@ -101,7 +101,7 @@ func readTxn(in io.Reader, prompt func(string), asEtcdctl bool) (*pb.TxnRequest,
 			return nil, err
 		}
 		prompt(part.name + " requests (get, put, del):")
-		err = lines.readSection(func(line string) error {
+		err = readSection(lines, func(line string) error {
 			op, err := parseRequest(line, asEtcdctl)
 			*part.ops = append(*part.ops, op)
 			return err
@@ -110,17 +110,10 @@ func readTxn(in io.Reader, prompt func(string), asEtcdctl bool) (*pb.TxnRequest,
 	return req, err
 }
 
-// A txnInput counts the lines of a transaction, for error messages.
-type txnInput struct {
-	*bufio.Reader
-	number int
-}
-
 // readSection calls fn for each line up to the next empty line.
-func (in *txnInput) readSection(fn func(line string) error) error {
+func readSection(lines *bufio.Reader, fn func(line string) error) error {
 	for {
-		line, err := in.ReadString('\n')
-		in.number++
+		line, err := lines.ReadString('\n')
 		switch {
 		case errors.Is(err, io.EOF):
 			return &failure{
@@ -133,13 +126,7 @@ func (in *txnInput) readSection(fn func(line string) error) error {
 		if line = strings.TrimSpace(line); line == "" {
 			return nil
 		}
-
-		err = fn(line)
-		var invalid lineError
-		if errors.As(err, &invalid) {
-			return badInput("invalid txn request: line %d: %v", in.number, invalid)
-		}
-		if err != nil {
+		if err := fn(line); err != nil {
 			return err
 		}
 	}

@@ -1,7 +1,6 @@
 package ctl
 
 import (
-	"errors"
 	"io"
 	"strconv"
 	"strings"
@@ -10,28 +9,23 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// A lineError says what is wrong with a line of a transaction. It never quotes the line: any word
-// of a malformed line may be part of a value, such as a private key.
-type lineError string
-
-func (e lineError) Error() string { return string(e) }
-
-const errNoRequest lineError = "expected get, put or del, and a key"
-
 var compareResults = map[string]pb.Compare_CompareResult{
 	"=": pb.Compare_EQUAL, "!=": pb.Compare_NOT_EQUAL, "<": pb.Compare_LESS, ">": pb.Compare_GREATER,
 }
 
 // parseCompare reads a condition such as mod("key") > "0".
 func parseCompare(line string) (*pb.Compare, error) {
-	target, rest, _ := strings.Cut(line, "(")
+	target, rest, found := strings.Cut(line, "(")
+	if !found {
+		return nil, badInput("malformed comparison: %s", line)
+	}
 	key, op, operand, ok := parseComparison(rest)
 	if !ok {
-		return nil, lineError(`expected TARGET("KEY") OP "OPERAND", or an empty line before the requests`)
+		return nil, badInput("malformed comparison: %s; got %s(%q) %s %q", line, target, key, op, operand)
 	}
 	result, ok := compareResults[op]
 	if !ok {
-		return nil, lineError("the operator must be =, !=, < or >")
+		return nil, badInput("malformed comparison: %s (unknown operator %s)", line, op)
 	}
 	c := &pb.Compare{Key: []byte(key), Result: result}
 	base := 10
@@ -51,15 +45,16 @@ func parseCompare(line string) (*pb.Compare, error) {
 	case "val", "value":
 		c.Target, c.TargetUnion, numberErr = pb.Compare_VALUE, &pb.Compare_Value{Value: []byte(operand)}, nil
 	default:
-		return nil, lineError("the target must be value, version, create, mod or lease")
+		return nil, badInput("malformed comparison: %s (unknown target %s)", line, target)
 	}
 	if numberErr != nil {
-		return nil, lineError("the operand must be a number")
+		return nil, badInput("invalid txn compare request: %s", line)
 	}
 	return c, nil
 }
 
-// parseComparison parses the text after the opening parenthesis.
+// parseComparison parses the text after the opening parenthesis. On failure it returns the parts
+// parsed so far, for the error message.
 func parseComparison(s string) (key, op, operand string, ok bool) {
 	key, s, ok = cutQuoted(s)
 	if !ok {
@@ -67,12 +62,12 @@ func parseComparison(s string) (key, op, operand string, ok bool) {
 	}
 	s, ok = strings.CutPrefix(strings.TrimSpace(s), ")")
 	if !ok {
-		return "", "", "", false
+		return key, "", "", false
 	}
 	s = strings.TrimSpace(s)
 	i := strings.IndexAny(s, "\"` \t")
 	if i < 0 {
-		return "", "", "", false
+		return key, s, "", false
 	}
 	op = s[:i]
 	operand, s, ok = cutQuoted(strings.TrimSpace(s[i:]))
@@ -93,10 +88,10 @@ func cutQuoted(s string) (value, rest string, ok bool) {
 func parseRequest(line string, asEtcdctl bool) (*pb.RequestOp, error) {
 	words, err := splitWords(line)
 	if err != nil {
-		return nil, lineError("bad quotes; write a line break in a value as \\n, in double quotes")
+		return nil, err
 	}
 	if len(words) < 2 {
-		return nil, errNoRequest
+		return nil, badInput("invalid txn compare request: %s", line)
 	}
 	f := pflag.NewFlagSet(words[0], pflag.ContinueOnError)
 	f.SetOutput(io.Discard)
@@ -131,26 +126,12 @@ func parseRequest(line string, asEtcdctl bool) (*pb.RequestOp, error) {
 			return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: req}}, nil
 		}
 	default:
-		return nil, errNoRequest
+		return nil, badInput("invalid txn request: %s", line)
 	}
 	if err := f.Parse(words[1:]); err != nil {
-		return nil, flagLineError(err)
+		return nil, badInput("invalid txn request: %s (%v)", line, err)
 	}
 	return request(f.Args())
-}
-
-// flagLineError replaces an error of pflag, which quotes the argument.
-func flagLineError(err error) lineError {
-	var invalid *pflag.InvalidValueError
-	var missing *pflag.ValueRequiredError
-	switch {
-	case errors.As(err, &invalid):
-		return lineError("invalid value for --" + invalid.GetFlag().Name)
-	case errors.As(err, &missing):
-		return lineError("--" + missing.GetFlag().Name + " needs a value")
-	default:
-		return `unknown flag; write "--" before a key or value that begins with "-"`
-	}
 }
 
 // splitWords splits a line at spaces. Words in single quotes are literal, and words in double

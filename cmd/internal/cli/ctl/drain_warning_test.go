@@ -176,6 +176,7 @@ func TestStoppedInstanceIsDrainedAgainByCommandAndOverHTTP(t *testing.T) {
 		}
 	}
 
-	f.run("service resume db/h1", 0)
+	f.run("service resume db/h1", 0) // ends the caller's drain
+	f.run("service resume db/h1", 0) // ends the drain that was set over HTTP
 	f.run("service drain db/h1", exitError)
 }

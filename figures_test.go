@@ -64,10 +64,10 @@ func TestReadmeFiguresMatchMeasurements(t *testing.T) {
 		return fmt.Sprint(math.Round(seconds))
 	}
 	for incident, row := range map[string]string{
-		"An application crashes | %s | %s |":        "An application crashes",
-		"All servers are lost | %s | %s (":          "All servers are lost",
-		"Four of the six hosts die | %s | %s |":     "Four of the six hosts die",
-		"on every host | %s (still failing) | %s (": "A wrong check is deployed everywhere",
+		"An application crashes | %s | %s |":    "An application crashes",
+		"All servers are lost | %s | %s (":      "All servers are lost",
+		"Four of the six hosts die | %s | %s |": "Four of the six hosts die",
+		"on every host | %s | %s (":             "A wrong check is deployed everywhere",
 	} {
 		says(incident, downtime(row, "DNS, Muster"), downtime(row, "DNS, Consul"))
 	}

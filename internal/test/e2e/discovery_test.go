@@ -179,8 +179,11 @@ func TestDigGetsTheServiceWithItsAddress(t *testing.T) {
 		awaitAnswer(t, server, webName, 0)
 	}
 	cl := connect(t, m.Client)
-	if kvs := get(t, cl, "/muster/v1/", clientv3.WithPrefix()).Kvs; len(kvs) > 0 {
-		t.Errorf("left behind after a graceful shutdown: %v", kvs)
+	for _, kv := range get(t, cl, "/muster/v1/", clientv3.WithPrefix()).Kvs {
+		// The cluster remembers the service's check for the next instance.
+		if string(kv.Key) != "/muster/v1/passed/default/web" {
+			t.Errorf("left behind after a graceful shutdown: %v", kv)
+		}
 	}
 	if l := must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(within(t, waitTimeout))); len(l.Leases) > 0 {
 		t.Errorf("leases left behind: %v", l.Leases)

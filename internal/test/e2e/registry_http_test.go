@@ -134,15 +134,15 @@ func TestEveryRegistryRouteWorksOverPlainHTTP(t *testing.T) {
 	a.want(t, 200, "GET", "/v1/openapi.json", "", `"/v1/services/{service}/instances/{id}"`)
 
 	// A failing instance disappears from lookups and DNS, and returns when it passes again.
-	awaitAnswer(t, c.Members[0].DNS, webName, 3)
-	a.want(t, 204, "PUT", "/v1/services/web/instances/web-2/health", `{"status":"critical","reason":"no database"}`)
 	awaitAnswer(t, c.Members[0].DNS, webName, 2)
+	a.want(t, 204, "PUT", "/v1/services/web/instances/web-2/health", `{"status":"critical","reason":"no database"}`)
+	awaitAnswer(t, c.Members[0].DNS, webName, 1)
 	if got := a.want(t, 200, "GET", "/v1/services/web", ""); strings.Contains(got, "web-2") {
 		t.Errorf("a failed instance is served: %s", got)
 	}
 	a.want(t, 200, "GET", "/v1/services/web?status=any", "", `"status":"CRITICAL","serving":false,"reason":"no database"`)
 	a.want(t, 204, "PUT", "/v1/services/web/instances/web-2/health", `{"status":"passing"}`)
-	awaitAnswer(t, c.Members[0].DNS, webName, 3)
+	awaitAnswer(t, c.Members[0].DNS, webName, 2)
 
 	a.want(t, 200, "POST", "/v1/leases/"+g.Lease+"/renew", "", `"renew_every":10`)
 	a.want(t, 204, "DELETE", "/v1/services/web/instances/web-2", "")

@@ -404,7 +404,6 @@ export class Client {
    */
   async subscribe(topic, handle, options = {}) {
     const { cursor, oldest } = checkOptions(options, 'cursor', 'oldest', 'onGap')
-    if (cursor === '') throw new TypeError('the cursor is empty: specify a name, or omit the option')
     const path = `/v1/topics/${quote(topic)}`
     /** @type {Record<string, string>} */
     const start = cursor ? { cursor } : { from: oldest ? 'oldest' : 'now' }

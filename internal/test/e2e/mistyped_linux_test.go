@@ -140,7 +140,6 @@ for (const options of [{ dedup_id: 'a' }, 30]) {
     () => c.work('q', job, options), () => c.publish('t', 'v', options), () => c.subscribe('t', job, options),
   ]) await assert.rejects(async () => call(), /TypeError: (unknown option dedup_id|the options must be)/, String(call))
 }
-await assert.rejects(c.subscribe('t', job, { cursor: '' }), /TypeError: the cursor is empty/)
 await assert.rejects(c.lookup('web', { port: 'http' }), TypeError)
 for (const check of [false, true]) {
   await assert.rejects(c.register('web', 'a', '127.0.0.1', 80, { check, tag: 'a' }), /tag/)

@@ -25,8 +25,8 @@ import (
 //
 // The file is replaced atomically, unless that is impossible, would lock out the file's reader, or
 // is disabled by File.InPlace. It is then overwritten.
-func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, beforeChange func()) (changed bool, err error) {
-	return j.installIf(ctx, data, read, func() bool { beforeChange(); return true })
+func (j *job) install(ctx context.Context, data []byte, beforeChange func()) (changed bool, err error) {
+	return j.installIf(ctx, data, nil, func() bool { beforeChange(); return true })
 }
 
 // verify goes through an installation of data up to the point where the destination would change.
@@ -43,7 +43,7 @@ func (w *worker) installUnchecked(ctx context.Context, data []byte) (changed boo
 	if j.loadErr != nil {
 		j.uid, j.gid = -1, -1 // they may be unknown
 	}
-	return j.install(ctx, data, nil, w.markReloadDue)
+	return j.install(ctx, data, w.markReloadDue)
 }
 
 // holds reports whether the destination has the content data, and the configured mode and owner.

@@ -67,7 +67,7 @@ func installAsAgent(t *testing.T, dest, content string, groups ...int) (lost *ow
 	w := newWorker(cfg, must.Get(prepare(File{Contents: "x", Dest: dest})), nil)
 	asAgent(t, groups, func() {
 		old := must.Get(os.Lstat(dest))
-		if _, err := w.install(t.Context(), []byte(content), nil, func() {}); err != nil {
+		if _, err := w.install(t.Context(), []byte(content), func() {}); err != nil {
 			t.Error(err)
 		}
 		w.noteOwner(old)
@@ -178,7 +178,7 @@ func TestABindMountedDestinationIsOverwritten(t *testing.T) {
 		// Detach the mount, because a process that another test is starting may have the file open.
 		defer func() { must.Get(0, unix.Unmount(dest, unix.MNT_DETACH)) }()
 		j, calls := must.Get(prepare(File{Contents: "x", Dest: dest})), 0
-		if changed, err := j.install(t.Context(), []byte("new"), nil, func() { calls++ }); !changed || err != nil || calls != 1 {
+		if changed, err := j.install(t.Context(), []byte("new"), func() { calls++ }); !changed || err != nil || calls != 1 {
 			t.Errorf("changed %v, error %v, %d calls", changed, err, calls)
 		}
 	})
@@ -197,10 +197,10 @@ func TestInPlaceKeepsTheInodeAndRunsTheCheck(t *testing.T) {
 	j := must.Get(prepare(File{
 		Contents: "x", Dest: dest, InPlace: true, Check: Command{"grep", "-q", "good", pathMark},
 	}))
-	must.Get(j.install(t.Context(), []byte("good"), nil, func() {}))
+	must.Get(j.install(t.Context(), []byte("good"), func() {}))
 	first := must.Get(os.Stat(dest))
 	for _, c := range [][2]string{{"good and longer", "good and longer"}, {"bad", "good and longer"}, {"good", "good"}} {
-		_, err := j.install(t.Context(), []byte(c[0]), nil, func() {})
+		_, err := j.install(t.Context(), []byte(c[0]), func() {})
 		if got := string(must.Get(os.ReadFile(dest))); got != c[1] || (err == nil) != (c[0] == c[1]) ||
 			!os.SameFile(first, must.Get(os.Stat(dest))) {
 			t.Errorf("%s: got %q, %v", c[0], got, err)

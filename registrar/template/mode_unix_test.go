@@ -17,7 +17,7 @@ func installedMode(t *testing.T, f File, content string) fs.FileMode {
 	t.Helper()
 	j := must.Get(prepare(f))
 	must.Get(0, j.loadErr)
-	must.Get(j.install(t.Context(), []byte(content), nil, func() {}))
+	must.Get(j.install(t.Context(), []byte(content), func() {}))
 	return must.Get(os.Stat(f.Dest)).Mode()
 }
 

@@ -289,7 +289,7 @@ func TestAFileGetsItsOwnerAndKeepsIt(t *testing.T) {
 	dest := filepath.Join(t.TempDir(), "out")
 	for _, f := range []File{{Contents: "1", Dest: dest, User: "7", Group: "8", Perms: "0640"}, {Contents: "2", Dest: dest}} {
 		j := must.Get(prepare(f))
-		changed := must.Get(j.install(t.Context(), []byte(f.Contents), nil, func() {}))
+		changed := must.Get(j.install(t.Context(), []byte(f.Contents), func() {}))
 		info := must.Get(os.Stat(dest))
 		if uid, gid := owner(info); !changed || uid != 7 || gid != 8 || info.Mode() != 0o640 {
 			t.Errorf("changed %v, owner %d:%d, mode %v", changed, uid, gid, info.Mode())

@@ -983,7 +983,8 @@ class ConfigReader {
 /** Returns the names of the instances whose health can veto a value that is offered to this process, if any. */
 function ownInstances() {
   const names = [...(process.env.MUSTER_INSTANCES?.match(/\S+/g) ?? []), ...[...registrations].map((r) => r.name)]
-  return [...new Set(names)].sort().join(' ') || undefined
+  names.sort()
+  return [...new Set(names)].join(' ') || undefined
 }
 
 function wakeReaders() {

@@ -35,10 +35,10 @@ client() {
 }
 v2() { request_as pki/anne "https://10.0.0.1:2379/v2/keys$1" "${@:2}" || exit; }
 
-# listing prints the keys from $1 on with their revisions and leases, the leases, the users and the roles.
+# listing prints the keys from $1 on with their revisions and leases, the leases by ID, the users and the roles.
 listing() {
   client get "${1-}" --from-key -w fields | grep -vE '^"(ClusterID|MemberID|RaftTerm)"' &&
-    client lease list && client user list && client user get anne && client role list && client role get app
+    client lease list | sort && client user list && client user get anne && client role list && client role get app
 }
 
 # v3_listing omits what the v2 keys add: revisions, and a lease whose ID begins with "v2".

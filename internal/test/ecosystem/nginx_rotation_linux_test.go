@@ -78,11 +78,11 @@ func TestNginxSurvivesABadValueARotationAndRestarts(t *testing.T) {
 		rotate("second")
 		await("second", "one")
 
-		// The rejected value is retried along with a rotation, and must not stay although every
-		// reload fails.
+		// While nginx is down and a value is rejected, a rotation waits, because it might depend on
+		// that value. nginx must start, and then get the new certificate.
 		h.Run("nginx -e stderr -s quit; while [ -e /var/lib/nginx/pid ]; do sleep 0.1; done")
 		rotate("third")
-		h.Await("(muster agent status || true) | grep 'cert.pem.*was installed'")
+		h.Await("(muster agent status || true) | grep 'cert.pem.*may depend on a rejected file'")
 		reboot(startNginx)
 		await("third", "one")
 

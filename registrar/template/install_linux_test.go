@@ -178,7 +178,8 @@ func TestABindMountedDestinationIsOverwritten(t *testing.T) {
 		// Detach the mount, because a process that another test is starting may have the file open.
 		defer func() { must.Get(0, unix.Unmount(dest, unix.MNT_DETACH)) }()
 		j, calls := must.Get(prepare(File{Contents: "x", Dest: dest})), 0
-		if changed, err := j.install(t.Context(), []byte("new"), func() { calls++ }); !changed || err != nil || calls != 1 {
+		changed, err := j.install(t.Context(), []byte("new"), func() { calls++ })
+		if !changed || err != nil || calls != 1 {
 			t.Errorf("changed %v, error %v, %d calls", changed, err, calls)
 		}
 	})

@@ -2,12 +2,11 @@ package probe
 
 import (
 	"context"
-	"net"
-	"net/netip"
 	"sync"
 	"time"
 
 	"github.com/musterhq/muster/internal/base/idleticker"
+	"github.com/musterhq/muster/internal/process/sockets"
 )
 
 // listenerPoll is how often the kernel is asked about the watched listeners.
@@ -28,7 +27,7 @@ type listeners struct {
 	mu struct {
 		sync.Mutex
 		watches map[*listenerWatch]bool // whether each address had a listener at the last look
-		table   *socketTable            // nil while nothing is watched
+		table   *sockets.Table          // nil while nothing is watched
 		stop    context.CancelFunc
 	}
 }
@@ -49,13 +48,13 @@ func (l *listeners) follow(ctx context.Context, w *listenerWatch, d dialOutcome)
 	}
 	l.forget(w)
 	w.dialOutcome = d
-	if !isLocal(d.addr.Addr()) {
+	if !sockets.IsLocal(d.addr.Addr()) {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mu.table == nil {
-		table, err := openSocketTable()
+		table, err := sockets.Open()
 		if err != nil {
 			return
 		}
@@ -63,7 +62,7 @@ func (l *listeners) follow(ctx context.Context, w *listenerWatch, d dialOutcome)
 		ctx, l.mu.stop = context.WithCancel(ctx)
 		l.wg.Go(func() { l.run(ctx) })
 	}
-	listening, _ := l.mu.table.hasListener(d.addr)
+	listening, _ := l.mu.table.HasListener(d.addr)
 	l.mu.watches[w] = listening && !d.refused
 }
 
@@ -74,7 +73,7 @@ func (l *listeners) forget(w *listenerWatch) {
 	delete(l.mu.watches, w)
 	if len(l.mu.watches) == 0 && l.mu.table != nil {
 		l.mu.stop()
-		l.mu.table.close()
+		l.mu.table.Close()
 		l.mu.table = nil
 	}
 }
@@ -100,7 +99,7 @@ func (l *listeners) sendHints() (changed bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for w, before := range l.mu.watches {
-		listening, err := l.mu.table.hasListener(w.addr)
+		listening, err := l.mu.table.HasListener(w.addr)
 		if err != nil || listening == before {
 			continue
 		}
@@ -112,11 +111,4 @@ func (l *listeners) sendHints() (changed bool) {
 		w.hints <- listening // never blocks, because all senders hold l.mu
 	}
 	return changed
-}
-
-// isLocal reports whether ip is an address of this network namespace. The kernel would otherwise
-// match a remote address with a local wildcard listener.
-func isLocal(ip netip.Addr) bool {
-	conn, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(ip, 0)))
-	return err == nil && conn.Close() == nil
 }

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/musterhq/muster/internal/process/sockets"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
@@ -52,11 +53,11 @@ func listenOn(t *testing.T, network, addr string) net.Listener {
 }
 
 func TestListenersAreFoundAsConnectionsWouldFindThem(t *testing.T) {
-	table, err := openSocketTable()
-	if err != nil || !isLocal(netip.IPv6Loopback()) {
+	table, err := sockets.Open()
+	if err != nil || !sockets.IsLocal(netip.IPv6Loopback()) {
 		prereq.Missing(t, "no sock_diag or IPv6", "use a kernel that has both")
 	}
-	defer table.close()
+	defer table.Close()
 	for _, c := range []struct {
 		network, bound, target string
 		want                   bool
@@ -72,7 +73,7 @@ func TestListenersAreFoundAsConnectionsWouldFindThem(t *testing.T) {
 		port := ":" + reservePort(t)
 		first, second := listenOn(t, c.network, c.bound+port), listenOn(t, c.network, c.bound+port)
 		expect := func(listeners int, want bool) {
-			if got, err := table.hasListener(netip.MustParseAddrPort(c.target + port)); got != want || err != nil {
+			if got, err := table.HasListener(netip.MustParseAddrPort(c.target + port)); got != want || err != nil {
 				t.Errorf("%+v with %d listeners: got %v, %v", c, listeners, got, err)
 			}
 		}

@@ -4,9 +4,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"os"
-	"regexp"
-	"strings"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -31,11 +29,11 @@ http {
   }
 }`
 
-const gatedWSGI = `import urllib.request
+const gatedWSGI = `import subprocess
 
 def app(environ, start_response):
     if environ["PATH_INFO"] == "/slow":
-        urllib.request.urlopen("http://` + gateAddr + `").read()
+        subprocess.run(["curl", "-fsSo", "/dev/null", "http://` + gateAddr + `"], check=True)
     start_response("200 OK", [])
     return [b"ok"]
 `
@@ -53,17 +51,17 @@ if (process.argv[2] === 'cluster' && cluster.isPrimary) {
   if (!cluster.isWorker) process.once('SIGTERM', () => server.close());
 }`
 
-func TestServersStopAndReloadUnderTheGuidesFlags(t *testing.T) {
+func TestServersStopAndReloadWithoutFlags(t *testing.T) {
 	requireAll(t)
 	prereq.Programs(t, "nginx", "gunicorn", "node", "npm", "curl", "pgrep")
 	for name, server := range map[string]gatedServer{
-		"nginx": {"nginx", `nginx -e stderr -p "$HOME" -c nginx.conf -g 'daemon off;'`, true},
+		"nginx": {`nginx -e stderr -p "$HOME" -c nginx.conf -g 'daemon off;'`, true},
 		// See startShops for the log level.
-		"gunicorn": {"gunicorn", "gunicorn --log-level error --bind 0.0.0.0:8080 --workers 2 gated:app", true},
-		"cluster":  {"Node", "node app.js cluster", false},
-		"npm":      {"Node", "npm --no-update-notifier start", false},
+		"gunicorn": {"gunicorn --log-level error --bind 0.0.0.0:8080 --workers 2 gated:app", true},
+		"cluster":  {"node app.js cluster", false},
+		"npm":      {"npm --no-update-notifier start", false},
 		// Unlike Debian's sh, bash executes the server in its own place, so npm's signal reaches it.
-		"npm-bash": {"Node", "npm --no-update-notifier --script-shell bash start", false},
+		"npm-bash": {"npm --no-update-notifier --script-shell bash start", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cluster.WithProduction(t, func(p *cluster.Production) { server.check(t, p) })
@@ -71,8 +69,50 @@ func TestServersStopAndReloadUnderTheGuidesFlags(t *testing.T) {
 	}
 }
 
+// asPID1 precedes a command that is to run as in a container.
+const asPID1 = "unshare --pid --fork --kill-child --mount-proc"
+
+func TestPostgreSQLShutsDownCleanlyWithoutFlags(t *testing.T) {
+	requireAll(t)
+	prereq.Programs(t, "pgrep")
+	bin := filepath.Dir(prereq.File(t, "/usr/lib/postgresql/*/bin/postgres"))
+	// PostgreSQL refuses to run as root. Like an entry point, unshare executes it in its own place.
+	asUser := "unshare --map-user=70 --map-group=70 " + bin
+	server := asUser + "/postgres -D data -h 127.0.0.1 -k ''"
+	psql := bin + "/psql -XAt -h 127.0.0.1 -U postgres"
+
+	cluster.WithProduction(t, func(p *cluster.Production) {
+		p.Ctl("host-group", "grant", "fleet", "--services", "shop")
+		for n, prefix := range []string{asPID1, ""} {
+			h := addSidecarHost(p, n+1, prefix, "5432", server, psql+" -c 'select 1'")
+			h.Run("echo postgres:x:70:70::/:/bin/sh > /etc/passwd; " + asUser + "/initdb -N -A trust data")
+			h.Start()
+			p.Host("h2").Await("dig @127.0.0.1 -p 8600 +short shop.svc.muster.internal | grep -x " + h.Addr)
+
+			// After SIGTERM, the server would wait for this client until it is killed.
+			h.Run("(sleep 600 | " + psql + ") &> /dev/null &")
+			h.Await(psql + ` -c "select state from pg_stat_activity" | grep -x idle`)
+			signalSidecar(h, "TERM")
+			waitUntil(t, 20*time.Second, h.Name+"'s sidecar exits", func() bool { return !h.Running() })
+			h.Run(bin + "/pg_controldata data | grep 'cluster state: *shut down$'")
+		}
+	})
+}
+
+// addSidecarHost adds a host whose sidecar runs behind a prefix, and has only the required flags.
+func addSidecarHost(p *cluster.Production, n int, prefix, port, command, ready string) *cluster.Host {
+	h := p.AddHost(fmt.Sprint("s", n), fmt.Sprint("10.0.0.", 30+n))
+	token := p.Ctl("token", "create", "--for", "agent", "--group", "fleet")
+	h.SetUnit(fmt.Sprintf("MUSTER_ENROLL_TOKEN=%s exec %s muster registrar run --name shop --port %s -- %s",
+		token, prefix, port, command), ready)
+	return h
+}
+
+func signalSidecar(h *cluster.Host, name string) {
+	h.Run("pkill -" + name + " --ns $$ --nslist uts -f '^muster registrar'")
+}
+
 type gatedServer struct {
-	row     string // in the guide's table
 	command string
 	reloads bool
 }
@@ -86,7 +126,6 @@ func (s gatedServer) check(t *testing.T, p *cluster.Production) {
 	p.Ctl("host-group", "grant", "fleet", "--services", "shop")
 	g := startGate(t)
 
-	const asPID1 = "unshare --pid --fork --kill-child --mount-proc"
 	hosts := []*cluster.Host{s.addHost(t, p, 1, asPID1), s.addHost(t, p, 2, "")}
 	start := func(h *cluster.Host) {
 		h.Start()
@@ -102,17 +141,14 @@ func (s gatedServer) check(t *testing.T, p *cluster.Production) {
 	c.await(t, "ok")
 
 	for _, h := range hosts {
-		signal := func(name string) {
-			h.Run("pkill -" + name + " --ns $$ --nslist uts -f '^muster registrar'")
-		}
 		if s.reloads {
 			for _, name := range []string{"HUP", "USR1"} {
-				g.holdRequest(t, h, "SIG"+name, func() { signal(name) })
+				g.holdRequest(t, h, "SIG"+name, func() { signalSidecar(h, name) })
 			}
 		}
 
 		g.holdRequest(t, h, "the stop", func() {
-			signal("TERM")
+			signalSidecar(h, "TERM")
 			m1.Await("! dig @127.0.0.1 -p 8600 +short shop.svc.muster.internal | grep -x " + h.Addr)
 			time.Sleep(2 * time.Second) // the drain delay
 		})
@@ -121,17 +157,10 @@ func (s gatedServer) check(t *testing.T, p *cluster.Production) {
 	}
 }
 
-// addHost adds a host whose sidecar runs behind a prefix, with the flags that the guide gives.
+// addHost adds a host with the server's files.
 func (s gatedServer) addHost(t *testing.T, p *cluster.Production, n int, prefix string) *cluster.Host {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/guides/registrar.md")
-	row := regexp.MustCompile(`(?m)^\| ` + regexp.QuoteMeta(s.row) + ` \|([^|]*)\|`).FindSubmatch(page)
-	if row == nil {
-		t.Fatalf("the guide has no flags for %s: %v", s.row, err)
-	}
-	flags := strings.Trim(string(row[1]), " `")
-
-	h := p.AddHost(fmt.Sprint("s", n), fmt.Sprint("10.0.0.", 30+n))
+	h := addSidecarHost(p, n, prefix, "http=8080", s.command, "curl -fsS localhost:8080")
 	for name, text := range map[string]string{
 		"nginx.conf": gatedNginx, "gated.py": gatedWSGI, "app.js": gatedNode,
 		"package.json": `{"scripts": {"start": "node app.js"}}`,
@@ -139,10 +168,6 @@ func (s gatedServer) addHost(t *testing.T, p *cluster.Production, n int, prefix 
 		write(t, h.Path("home"), name, text)
 	}
 	h.Run("echo root:x:0:0::/:/bin/sh > /etc/passwd; echo root:x:0: > /etc/group") // for nginx
-
-	token := p.Ctl("token", "create", "--for", "agent", "--group", "fleet")
-	h.SetUnit(fmt.Sprintf("MUSTER_ENROLL_TOKEN=%s exec %s muster registrar run --name shop --port http=8080 "+
-		"--check http:/ %s -- %s", token, prefix, flags, s.command), "curl -fsS localhost:8080")
 	return h
 }
 

@@ -41,31 +41,6 @@ func withSafeRemedy(err error, node string) error {
 // daemonizeTime is how soon after its start a clean exit suggests that the command has daemonized.
 const daemonizeTime = 10 * time.Second
 
-// warnIfUnchecked warns of a command that gets traffic before it listens. A check cannot be the
-// default, because the port may be nominal or translated, and the service would never be listed.
-func (s *service) warnIfUnchecked() {
-	if len(s.command) == 0 || len(s.cfg.Services[0].Checks) > 0 {
-		return
-	}
-
-	var tcpPorts int
-	for _, port := range s.cfg.Services[0].Ports {
-		if port.Proto == "tcp" {
-			tcpPorts++
-		}
-	}
-	if tcpPorts == 0 {
-		return
-	}
-
-	check := "tcp"
-	if tcpPorts > 1 {
-		check = "tcp:NAME with the name of its main port"
-	}
-	s.logger.Warn("the service has no health check, so it gets traffic before the command listens; add --check " +
-		check + ", or --check tcp:127.0.0.1:PORT if the command listens on another port than the registered one")
-}
-
 // warnIfDaemonized warns of a server whose command, which has just exited, may have left it running in
 // the background.
 func (s *service) warnIfDaemonized(cmd *child) {

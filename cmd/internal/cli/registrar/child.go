@@ -1,10 +1,8 @@
 package registrar
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"os/exec"
 	"sync"
@@ -137,37 +135,6 @@ func (c *child) whileRunning(send func()) {
 		c.mu.catchUp = nil // workers may outlive the command while they finish their requests
 		send()
 	}
-}
-
-// stop stops the command, and kills its group if the command has not exited by the deadline.
-func (c *child) stop(p stopPolicy, received syscall.Signal, deadline time.Time, log *slog.Logger) remainder {
-	s, rest := cmp.Or(p.signal, received), remainder(nobody)
-	c.whileRunning(func() {
-		if p.mixed {
-			_ = unix.Kill(c.pid, s)
-		} else {
-			rest = group(c.pid).stop(s)
-		}
-	})
-
-	timeout := time.Until(deadline)
-	select {
-	case <-c.done:
-	case <-time.After(timeout):
-		message := "command didn't stop in time; killing it"
-		if p.mixed {
-			message += "; with --kill-mode mixed, it must stop its children itself"
-		}
-		log.Warn(message, "timeout", timeout.Round(time.Millisecond))
-		c.signal(syscall.SIGKILL)
-		<-c.done
-		return nobody
-	}
-
-	if p.mixed {
-		return group(c.pid).stop(s)
-	}
-	return rest
 }
 
 // exitError returns an error with the command's exit code, or nil if the code is 0. Call it only

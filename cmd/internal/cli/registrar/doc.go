@@ -11,10 +11,11 @@
 // only if it ends the command.
 //
 // The first stop signal is forwarded only after the instances have been drained, a second one is
-// forwarded immediately, and a third kills the command. When the command has exited, the registrar
-// deregisters, and then waits for the members of the group that the signal can stop. It kills none of
-// them. All children are reaped, as PID 1 must do. The exit code is that of the command, or 128 plus
-// the signal that terminated it. An [ExitError] carries the code to main.
+// forwarded immediately, and a third kills the command. A [stopper] decides when each process gets
+// the signal. When the command has exited, the registrar deregisters, and then waits for the
+// processes that the signal can stop. It kills none of them. All children are reaped, as PID 1 must
+// do. The exit code is that of the command, or 128 plus the signal that terminated it. An
+// [ExitError] carries the code to main.
 //
 // # Startup errors
 //

@@ -1,8 +1,6 @@
 package registrar
 
 import (
-	"fmt"
-	"os"
 	"slices"
 	"syscall"
 
@@ -18,6 +16,16 @@ type group int
 func (g group) members() ([]procinfo.Process, bool) {
 	all, ok := procinfo.List()
 	return slices.DeleteFunc(all, func(p procinfo.Process) bool { return p.Group != int(g) }), ok
+}
+
+// membersAndServers is like members, but adds the known servers that the command runs. Behind a
+// script, php-fpm leaves the group.
+func (g group) membersAndServers() ([]procinfo.Process, bool) {
+	all, ok := procinfo.List()
+	known := servers(int(g), all)
+	return slices.DeleteFunc(all, func(p procinfo.Process) bool {
+		return p.Group != int(g) && !slices.ContainsFunc(known, p.Is)
+	}), ok
 }
 
 func (g group) signal(s syscall.Signal) {
@@ -55,34 +63,5 @@ func signalRunning(processes []procinfo.Process, s syscall.Signal) {
 		if p.Running() {
 			_ = unix.Kill(p.ID, s) // it may have exited since
 		}
-	}
-}
-
-// A remainder names the processes of a stopping group that are still expected to exit.
-type remainder func() []string
-
-func nobody() []string { return nil }
-
-// stop sends s to the group.
-func (g group) stop(s syscall.Signal) remainder {
-	// List the members first, because a stopping program may ignore further signals or start a job.
-	members, known := g.members()
-	members = slices.DeleteFunc(members, func(p procinfo.Process) bool {
-		unaffected := p.Ignores(s) || (s == syscall.SIGWINCH && !p.Handles(s))
-		return unaffected || unix.Kill(p.ID, 0) != nil
-	})
-	g.signal(s)
-
-	return func() (names []string) {
-		// The exit of PID 1 kills all processes, and it leaves no zombie that could prolong the wait.
-		if !known && os.Getpid() == 1 && unix.Kill(-int(g), 0) == nil {
-			return []string{fmt.Sprint("group ", g)}
-		}
-
-		members = slices.DeleteFunc(members, func(p procinfo.Process) bool { return !p.Running() })
-		for _, p := range members {
-			names = append(names, fmt.Sprintf("%s[%d]", p.Name, p.ID))
-		}
-		return names
 	}
 }

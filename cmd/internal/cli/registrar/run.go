@@ -53,11 +53,11 @@ func runCommand() *cobra.Command {
 The exit code is that of the command. Without a command, the service stays registered until SIGTERM.
 If the command fails and was the service's last instance, 'muster ctl doctor' reports the service as vanished.
 
-SIGTERM and SIGINT drain the instance. After --drain-delay they go to the command's process group, and the registrar
-waits for that group. A second signal is forwarded immediately, and a third kills the command. A delay under 6s lowers
-the service's DNS TTL, so that cached answers expire before the command stops. nginx needs --stop-signal QUIT, and
-npm or a Node cluster --kill-mode mixed. SIGHUP goes to the command alone. If the command handles SIGUSR1 or SIGUSR2,
-that signal spares the children that do not.
+SIGTERM and SIGINT drain the instance. After --drain-delay the command gets the signal, and the rest of its process
+group follows in a way that lets running requests finish. nginx and php-fpm get SIGQUIT instead, which then also starts
+the drain, and PostgreSQL gets SIGINT. A second signal skips the delay, and a third kills the command. A delay under 6s
+lowers the service's DNS TTL, so that cached answers expire before the command stops. SIGHUP goes to the command alone.
+If the command handles SIGUSR1 or SIGUSR2, that signal spares the children that do not.
 
 The registrar can run as PID 1 of a container. A systemd unit needs KillMode=mixed and SuccessExitStatus=143.
 The command reports readiness, feeds the watchdog and gets the unit's sockets. With Type=notify or WatchdogSec,
@@ -73,8 +73,7 @@ of 'muster registrar --config' instead, and give its check 'hide_body: false'.`,
     --check http:/healthz -- ./web --listen :8080
   muster registrar run --name db --port 5432 --check tcp --tag primary \
     --meta team=x -- postgres
-  muster registrar run --name www --port 80 --check http:/ \
-    --stop-signal QUIT -- nginx -g 'daemon off;'
+  muster registrar run --name www --port 80 -- nginx -g 'daemon off;'
   muster registrar run --name job --port metrics=9100 --check ttl:30s -- ./job
   muster registrar run --name printer --addr 10.0.0.9 --port 9100`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -91,7 +90,7 @@ of 'muster registrar --config' instead, and give its check 'hide_body: false'.`,
 			if err != nil {
 				return config.Usage(err)
 			}
-			stop, err := parseStopPolicy(f.stopSignal, f.killMode)
+			stop, err := parseStopPolicy(f.stopSignal, f.killMode, cfg.Services[0].Ports)
 			if err != nil {
 				return config.Usage(err)
 			}
@@ -141,10 +140,10 @@ of 'muster registrar --config' instead, and give its check 'hide_body: false'.`,
 			"if the command still runs or this process is PID 1 (default 30s)")
 	fs.StringVar(&f.stopSignal, "stop-signal", "",
 		"signal that stops the command gracefully, and that also starts the drain: "+stopSignalNames+
-			" (default the signal received)")
-	fs.StringVar(&f.killMode, "kill-mode", "group",
-		"who gets the stop signal: the command's process group (group), or the command and, once it has exited, "+
-			"its group (mixed)")
+			" (default QUIT for nginx and php-fpm, INT for PostgreSQL, else the signal received)")
+	fs.StringVar(&f.killMode, "kill-mode", killAuto,
+		"when the command's process group gets the stop signal: as the ports show a need (auto), "+
+			"with the command (group), or once the command has exited (mixed)")
 	fs.StringVar(&f.leaseFile, "lease-file", "", "file in which to save the lease ID, so that the lease can be reused after a crash")
 	fs.StringVar(&f.apiUnix, "api-unix", "", "Unix socket on which to accept the command's status updates for ttl checks")
 	fs.StringVar(&f.apiHTTP, "api-http", "", "loopback host:port on which to accept the command's status updates for ttl checks (default a free port, if there is a ttl check)")

@@ -45,7 +45,6 @@ func keepRegistered(ctx context.Context, s service) error {
 	if s.cfg.Services == nil {
 		s.logger.Warn("no services to register; list them under the 'services' key in the configuration file")
 	}
-	s.warnIfUnchecked()
 	var cmd *child
 	enrolling, stop := signal.NotifyContext(ctx, s.stop.requests()...)
 	defer stop()
@@ -78,7 +77,7 @@ func keepRegistered(ctx context.Context, s service) error {
 		select {
 		case sig := <-signals:
 			switch {
-			case s.stop.isRequest(sig):
+			case l.isRequest(sig):
 				return l.run(ctx, sig.(syscall.Signal)) //nolint:forcetypeassert // always true on Unix
 			case sig == syscall.SIGHUP && s.reload != nil:
 				reload(reg, s)
@@ -98,6 +97,7 @@ func keepRegistered(ctx context.Context, s service) error {
 			if cmd.failed() && !l.isRequested(ctx) {
 				cause = removal.Crashed
 			}
+			defer l.stopOthers()
 			return l.finish(context.WithoutCancel(ctx), cause, l.timeout)
 		}
 	}

@@ -30,6 +30,11 @@ type shutdown struct {
 	timeout time.Duration
 }
 
+// isRequest reports whether s requests a stop.
+func (l *shutdown) isRequest(s os.Signal) bool {
+	return l.policy.isRequest(s) || (s == syscall.SIGQUIT && l.policy.stopsOnQuit(l.cmd))
+}
+
 // signalLag is how long after the command's exit a stop signal still explains that exit.
 const signalLag = 250 * time.Millisecond
 
@@ -40,7 +45,7 @@ func (l *shutdown) isRequested(ctx context.Context) bool {
 	for {
 		select {
 		case sig := <-l.signals:
-			if l.policy.isRequest(sig) {
+			if l.isRequest(sig) {
 				return true
 			}
 		case <-timeout:
@@ -69,7 +74,7 @@ func (l *shutdown) run(ctx context.Context, sig syscall.Signal) error {
 			case s := <-l.signals:
 				again, isSignal := s.(syscall.Signal)
 				switch {
-				case l.policy.isRequest(s):
+				case l.isRequest(s):
 					switch n++; n {
 					case 1:
 						hurry()
@@ -97,9 +102,9 @@ func (l *shutdown) run(ctx context.Context, sig syscall.Signal) error {
 		l.logger.Warn("cannot drain the services; continuing the shutdown", "error", err)
 	}
 	if l.cmd != nil {
-		awaitGroup := l.stopCommand(sig)
+		awaitOthers := l.stopCommand(sig)
 		wg.Wait() // the goroutine must not take the signal that ends the wait
-		defer awaitGroup()
+		defer awaitOthers()
 	}
 	timeout := l.timeout
 	select {
@@ -125,30 +130,53 @@ func (l *shutdown) finish(ctx context.Context, cause removal.Cause, timeout time
 	return nil
 }
 
-// stopCommand returns when the command has exited. The returned function waits for the rest of its
-// process group, because a wrapper may exit while its program is still finishing requests.
-func (l *shutdown) stopCommand(sig syscall.Signal) (awaitGroup func()) {
+// stopCommand returns when the command has exited, and kills its group at the timeout. The returned
+// function waits for its other processes, because a wrapper may exit while its program is still
+// finishing requests.
+func (l *shutdown) stopCommand(sig syscall.Signal) (awaitOthers func()) {
 	deadline := time.Now().Add(l.timeout)
-	rest := l.cmd.stop(l.policy, sig, deadline, l.logger)
-	return func() {
-		reapOrphans()
-		if names := rest(); len(names) > 0 {
-			l.logger.Info("waiting for the command's other processes to stop", "processes", names)
-		}
+	s := &stopper{cmd: l.cmd, policy: l.policy, received: sig}
+	if s.stop(l.timeout) {
+		return func() { l.await(s, deadline) }
+	}
 
-		for timeout := time.After(time.Until(deadline)); len(rest()) > 0; reapOrphans() {
-			select {
-			case s := <-l.signals:
-				if l.policy.isRequest(s) {
-					return
-				}
-			case <-timeout:
-				l.logger.Warn("the command's other processes didn't stop in time; make them exit on the stop signal, "+
-					"or raise --stop-timeout if they were finishing requests",
-					"processes", rest(), "timeout", l.timeout)
+	message := "command didn't stop in time; killing it"
+	if l.policy.mode == killMixed {
+		message += "; with --kill-mode mixed, it must stop its children itself"
+	}
+	l.logger.Warn(message, "timeout", l.timeout)
+	l.cmd.signal(syscall.SIGKILL)
+	<-l.cmd.done
+	return func() {}
+}
+
+// stopOthers stops the processes that the sidecar's exit would kill, after the command has exited
+// by itself.
+func (l *shutdown) stopOthers() {
+	s := &stopper{cmd: l.cmd}
+	s.terminate(othersOfPID1())
+	l.await(s, time.Now().Add(l.timeout))
+}
+
+// await waits until the signalled processes have exited, the deadline, or a request to stop.
+func (l *shutdown) await(s *stopper, deadline time.Time) {
+	reapOrphans()
+	if names := s.remaining(); len(names) > 0 {
+		l.logger.Info("waiting for the command's other processes to stop", "processes", names)
+	}
+
+	for timeout := time.After(time.Until(deadline)); len(s.remaining()) > 0; reapOrphans() {
+		select {
+		case sig := <-l.signals:
+			if l.isRequest(sig) {
 				return
-			case <-time.After(groupPoll):
 			}
+		case <-timeout:
+			l.logger.Warn("the command's other processes didn't stop in time; make them exit on the stop signal, "+
+				"or raise --stop-timeout if they were finishing requests",
+				"processes", s.remaining(), "timeout", l.timeout)
+			return
+		case <-time.After(groupPoll):
 		}
 	}
 }

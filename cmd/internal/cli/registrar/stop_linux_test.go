@@ -43,7 +43,7 @@ func TestAStopWaitsForTheProgramBehindAWrapper(t *testing.T) {
 	t.Parallel()
 	sidecar := online(t)
 	for _, as := range []string{"registrar", "init"} {
-		for _, mode := range []string{"group", "mixed"} {
+		for _, mode := range []string{"auto", "group", "mixed"} {
 			server, finish := slowServer(t, "TERM")
 			// The second job reports whether the sidecar, whose ID is $PPID, outlives the server.
 			witness := `(trap '' TERM; s=$!; echo witness runs; while kill -0 $PPID; do sleep 0.05; done

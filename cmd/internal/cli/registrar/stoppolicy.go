@@ -9,23 +9,38 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/musterhq/muster/cmd/internal/support/procinfo"
+	lib "github.com/musterhq/muster/registrar"
 )
 
 // stopSignalNames lists the values of --stop-signal.
 const stopSignalNames = "TERM, INT, QUIT, USR1, USR2 or WINCH"
 
-// A stopPolicy says how the wrapped command is stopped. The zero value forwards SIGTERM or SIGINT to
-// the command's process group.
+// These are the values of --kill-mode.
+const (
+	killAuto  = "auto"  // the command gets the signal first, and its group as the ports show a need
+	killGroup = "group" // the whole group gets it at once
+	killMixed = "mixed" // the group gets it only after the command has exited
+)
+
+// A stopPolicy says how the wrapped command is stopped.
 type stopPolicy struct {
 	signal syscall.Signal // if not 0, it replaces the received signal
-	mixed  bool           // the group gets the signal only after the command has exited
+	mode   string
+	ports  []uint16 // the registered TCP ports
 }
 
-// parseStopPolicy parses the values of --stop-signal and --kill-mode.
-func parseStopPolicy(signal, killMode string) (stopPolicy, error) {
-	p := stopPolicy{mixed: killMode == "mixed"}
-	if !p.mixed && killMode != "group" {
-		return p, fmt.Errorf("invalid --kill-mode %s: use group or mixed", killMode)
+// parseStopPolicy parses the values of --stop-signal and --kill-mode for a service with the ports.
+func parseStopPolicy(signal, killMode string, ports map[string]lib.Port) (stopPolicy, error) {
+	p := stopPolicy{mode: killMode}
+	if !slices.Contains([]string{killAuto, killGroup, killMixed}, killMode) {
+		return p, fmt.Errorf("invalid --kill-mode %s: use auto, group or mixed", killMode)
+	}
+	for _, port := range ports {
+		if port.Proto == "tcp" {
+			p.ports = append(p.ports, uint16(port.Number))
+		}
 	}
 	if signal == "" {
 		return p, nil
@@ -39,7 +54,26 @@ func parseStopPolicy(signal, killMode string) (stopPolicy, error) {
 	return p, fmt.Errorf("invalid --stop-signal %s: use %s", signal, stopSignalNames)
 }
 
-// requests returns the signals that request a stop.
+// signalFor returns the signal that stops a process, after the sidecar has received the given one.
+func (p stopPolicy) signalFor(process procinfo.Process, received syscall.Signal) syscall.Signal {
+	if received == syscall.SIGQUIT { // it is meant for a known server, and would make a shell dump core
+		received = syscall.SIGTERM
+	}
+	return cmp.Or(p.signal, ownSignal(process), received)
+}
+
+// stopsOnQuit reports whether SIGQUIT is the stop signal of a server that the command runs now.
+func (p stopPolicy) stopsOnQuit(cmd *child) bool {
+	if cmd == nil || p.signal != 0 {
+		return false
+	}
+	all, _ := procinfo.List()
+	return slices.ContainsFunc(servers(cmd.pid, all), func(server procinfo.Process) bool {
+		return ownSignal(server) == syscall.SIGQUIT
+	})
+}
+
+// requests returns the signals that request a stop of any command.
 func (p stopPolicy) requests() []os.Signal {
 	return []os.Signal{syscall.SIGINT, syscall.SIGTERM, cmp.Or(p.signal, syscall.SIGTERM)}
 }

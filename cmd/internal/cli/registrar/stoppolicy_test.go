@@ -10,9 +10,9 @@ func TestAnUnknownStopSignalOrKillModeListsTheChoices(t *testing.T) {
 		{"KILL", "group", stopSignalNames},
 		{"HUP", "group", stopSignalNames},
 		{"3", "group", stopSignalNames},
-		{"", "process", "group or mixed"},
+		{"", "process", "auto, group or mixed"},
 	} {
-		if _, err := parseStopPolicy(c.signal, c.mode); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, err := parseStopPolicy(c.signal, c.mode, nil); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: got %v", c, err)
 		}
 	}

@@ -26,11 +26,16 @@ type Process struct {
 	blocked, ignored, caught uint64
 }
 
-// List returns all visible processes. It returns false if /proc is missing or shows another PID
-// namespace.
+// Available reports whether /proc exists and shows this PID namespace.
+func Available() bool {
+	self, _ := os.Readlink("/proc/self")
+	return self == strconv.Itoa(os.Getpid())
+}
+
+// List returns all visible processes. It returns false unless /proc is [Available].
 func List() (processes []Process, ok bool) {
 	entries, err := os.ReadDir("/proc")
-	if self, _ := os.Readlink("/proc/self"); err != nil || self != strconv.Itoa(os.Getpid()) {
+	if err != nil || !Available() {
 		return nil, false
 	}
 
@@ -73,8 +78,23 @@ func Read(pid int) (Process, bool) {
 // Running reports whether p has still not exited.
 func (p Process) Running() bool {
 	now, ok := Read(p.ID)
-	return ok && now.started == p.started && !now.zombie
+	return ok && now.Is(p) && !now.zombie
 }
+
+// Is reports whether p and q are states of the same process.
+func (p Process) Is(q Process) bool { return p.ID == q.ID && p.started == q.started }
+
+// Program returns the name under which p runs now, without a directory. For a script, that is its
+// interpreter, and for a title such as "nginx: master process", it is the part before the colon.
+func (p Process) Program() string {
+	args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", p.ID))
+	name, _, _ := strings.Cut(string(args), "\x00")
+	name, _, _ = strings.Cut(name, ": ")
+	return name[strings.LastIndexByte(name, '/')+1:]
+}
+
+// Catches reports whether p had a handler for s.
+func (p Process) Catches(s syscall.Signal) bool { return p.caught&bit(s) != 0 }
 
 // Ignores reports whether p had told the kernel to discard s.
 func (p Process) Ignores(s syscall.Signal) bool { return p.ignored&bit(s) != 0 }
@@ -86,7 +106,7 @@ func (p Process) Ignores(s syscall.Signal) bool { return p.ignored&bit(s) != 0 }
 // programs block all signals while they fork. Handles therefore waits up to settleTime for p to
 // sleep. If it does not, p must have blocked s throughout.
 func (p Process) Handles(s syscall.Signal) bool {
-	if p.caught&bit(s) != 0 {
+	if p.Catches(s) {
 		return true
 	}
 

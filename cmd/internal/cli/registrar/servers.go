@@ -1,0 +1,56 @@
+package registrar
+
+import (
+	"regexp"
+	"slices"
+	"syscall"
+
+	"github.com/musterhq/muster/cmd/internal/support/procinfo"
+)
+
+// These match the name under which a process runs.
+var (
+	quitServers = regexp.MustCompile(`^(nginx|nginx-debug|openresty|php-fpm[0-9.]*)$`)
+	intServers  = regexp.MustCompile(`^(postgres|postmaster)$`)
+	// A relay passes each signal on to its only child.
+	relays = regexp.MustCompile(`^(tini|tini-static|docker-init|dumb-init|catatonit|timeout|sudo)$`)
+	shells = regexp.MustCompile(`^(sh|ash|bash|dash|ksh|zsh)$`)
+)
+
+// ownSignal returns the signal that p needs for a graceful stop, or 0 if it is no known server.
+// On SIGTERM, nginx and php-fpm drop their requests, and PostgreSQL waits for its idle clients.
+func ownSignal(p procinfo.Process) syscall.Signal {
+	switch name := p.Program(); {
+	case quitServers.MatchString(name):
+		return syscall.SIGQUIT
+	case intServers.MatchString(name):
+		return syscall.SIGINT
+	case relays.MatchString(name):
+		all, _ := procinfo.List()
+		if i := slices.IndexFunc(all, func(c procinfo.Process) bool { return c.Parent == p.ID }); i >= 0 {
+			return ownSignal(all[i])
+		}
+	}
+	return 0
+}
+
+// servers returns the known servers that a process is, or that it runs through shells and relays.
+// A server that another program has started is only that program's helper.
+func servers(pid int, all []procinfo.Process) (found []procinfo.Process) {
+	i := slices.IndexFunc(all, func(p procinfo.Process) bool { return p.ID == pid })
+	if i < 0 {
+		return nil
+	}
+	if ownSignal(all[i]) != 0 {
+		return []procinfo.Process{all[i]}
+	}
+
+	if name := all[i].Program(); shells.MatchString(name) || relays.MatchString(name) {
+		for _, child := range all {
+			if child.Parent == pid {
+				found = append(found, servers(child.ID, all)...)
+			}
+		}
+	}
+	return found
+}

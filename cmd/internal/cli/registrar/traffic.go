@@ -1,0 +1,70 @@
+package registrar
+
+import (
+	"errors"
+	"io/fs"
+	"slices"
+
+	"github.com/musterhq/muster/cmd/internal/support/procinfo"
+	"github.com/musterhq/muster/internal/process/sockets"
+)
+
+// A traffic observes the ports of a stopping command. Without a socket table, it finds no socket.
+type traffic struct {
+	ports   []uint16
+	holders []int // the processes that listened on the ports when the stop began
+}
+
+// observe returns the traffic of the registered ports. If the processes listen on none of them, the
+// ports are translated, and it observes those on which they do listen.
+func observe(registered []uint16, processes []procinfo.Process) traffic {
+	listeners, _ := sockets.Listeners()
+	exact, translated := traffic{ports: registered}, traffic{}
+	for _, p := range processes {
+		held, _ := sockets.HeldBy(p.ID, listeners)
+		for _, s := range held {
+			if !slices.Contains(translated.ports, s.Addr.Port()) {
+				translated.ports = append(translated.ports, s.Addr.Port())
+			}
+			translated.holders = append(translated.holders, p.ID)
+			if exact.includes(s) {
+				exact.holders = append(exact.holders, p.ID)
+			}
+		}
+	}
+
+	if len(registered) == 0 || len(translated.ports) == 0 || exact.listens(processes...) {
+		return exact
+	}
+	return translated
+}
+
+func (t traffic) includes(s sockets.Socket) bool { return slices.Contains(t.ports, s.Addr.Port()) }
+
+// listens reports whether one of the processes listens on one of the ports.
+func (t traffic) listens(processes ...procinfo.Process) bool {
+	listeners, _ := sockets.Listeners()
+	return holdsAny(processes, slices.DeleteFunc(listeners, func(s sockets.Socket) bool { return !t.includes(s) }))
+}
+
+// hasClosed reports whether p has stopped listening since the stop began.
+func (t traffic) hasClosed(p procinfo.Process) bool {
+	return slices.Contains(t.holders, p.ID) && !t.listens(p)
+}
+
+// isConnected reports whether one of the processes has a connection on one of the ports.
+func (t traffic) isConnected(processes []procinfo.Process) bool {
+	return slices.ContainsFunc(t.ports, func(port uint16) bool {
+		connections, _ := sockets.Connections(port)
+		return holdsAny(processes, connections)
+	})
+}
+
+// holdsAny reports whether one of the processes may have one of the sockets open. The port alone
+// does not show that, because another copy of the service may use it at another address.
+func holdsAny(processes []procinfo.Process, among []sockets.Socket) bool {
+	return len(among) > 0 && slices.ContainsFunc(processes, func(p procinfo.Process) bool {
+		held, err := sockets.HeldBy(p.ID, among)
+		return len(held) > 0 || (errors.Is(err, fs.ErrPermission) && p.Running())
+	})
+}

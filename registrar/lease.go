@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/protocol/removal"
 	"github.com/musterhq/muster/internal/registry"
@@ -112,7 +113,7 @@ func (a *agent) grant(ctx context.Context, now func() time.Time) error {
 	a.retryRejected()
 	// Save the lease ID before the first write, so that a restarted registrar finds every key.
 	a.save()
-	a.logger.Info("lease granted", "lease", l.ID, "ttl", l.TTL)
+	a.logger.Info("lease granted", "lease", keyspace.FormatLease(l.ID), "ttl", l.TTL)
 	return nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/removal"
 	"github.com/musterhq/muster/internal/registry"
@@ -52,7 +53,7 @@ func (a *agent) reclaim(ctx context.Context, desired map[registry.Ref]desiredRec
 		local := rec.Instance.Addr == addr ||
 			slices.ContainsFunc(rec.Instance.Endpoints, func(e registry.Endpoint) bool { return e.Addr == addr })
 		if w := desired[ref]; ok && local && (rec.Lease == m.id() || m.id() == 0 && sameAddresses(&rec.Instance, &w.instance)) {
-			a.logger.Info("reclaimed the previous process's lease", "lease", rec.Lease)
+			a.logger.Info("reclaimed the previous process's lease", "lease", keyspace.FormatLease(rec.Lease))
 			a.file.unverified, a.rebooted = nil, m.Host != ""
 			a.adoptLease(leaseState{Lease: hex(rec.Lease), History: m.History, Stranded: m.Stranded})
 			return nil

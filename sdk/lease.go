@@ -60,7 +60,7 @@ func (c *Client) Grant(ctx context.Context, ttl time.Duration, opts ...Option) (
 
 // newLeaseID returns a random lease ID. The client chooses the ID itself, so that it can repeat or
 // revoke a grant whose reply was lost.
-func newLeaseID() int64 { return rand.Int64N(1<<62) + 1 }
+func newLeaseID() int64 { return keyspace.LongLeaseID(rand.Int64N(1 << 62)) }
 
 // Revoke ends a lease and deletes its keys. It returns [ErrLeaseNotFound] if the lease does not
 // exist.

@@ -3,12 +3,12 @@ package sdk
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync"
 	"time"
 
 	"github.com/musterhq/muster/internal/base/chanutil"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 const (
@@ -154,7 +154,8 @@ func (r *revoker) try(v *revocation) {
 	}
 	gone := errors.Is(err, ErrLeaseNotFound)
 	if err != nil && !gone && !IsTransient(err) && r.ctx.Err() == nil {
-		r.log.Warn("sdk: cannot revoke an abandoned lease; it will expire", "lease", fmt.Sprintf("%x", v.id), "error", err)
+		r.log.Warn("sdk: cannot revoke an abandoned lease; it will expire",
+			"lease", keyspace.FormatLease(v.id), "error", err)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

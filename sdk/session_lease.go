@@ -117,7 +117,7 @@ func (s *Session) Close(ctx context.Context) error {
 	case err := <-outcome:
 		return err
 	case <-least.C:
-		return fmt.Errorf("sdk: revoke lease %x: %w; still retrying in the background", s.id, context.Cause(ctx))
+		return fmt.Errorf("sdk: revoke lease %016x: %w; still retrying in the background", s.id, context.Cause(ctx))
 	}
 }
 
@@ -131,7 +131,7 @@ func (s *Session) revokeUntilClosed(ctx context.Context) error {
 
 	err := s.revoke(ctx)
 	if err != nil && ctx.Err() != nil {
-		return fmt.Errorf("sdk: revoke lease %x: %w", s.id, ErrClosed)
+		return fmt.Errorf("sdk: revoke lease %016x: %w", s.id, ErrClosed)
 	}
 	return err
 }
@@ -151,11 +151,11 @@ func (s *Session) revoke(ctx context.Context) error {
 		over := s.now() >= s.mu.term.deadline+margin(s.mu.term.ttl)
 		s.mu.Unlock()
 		if !IsTransient(err) {
-			return fmt.Errorf("sdk: revoke lease %x: %w", s.id, err)
+			return fmt.Errorf("sdk: revoke lease %016x: %w", s.id, err)
 		}
 		if over || !retry.Sleep(ctx, 20*time.Millisecond) {
 			s.revokeLater(revocation{id: s.id, history: s.adoptedIn})
-			return fmt.Errorf("sdk: revoke lease %x: %w", s.id, err)
+			return fmt.Errorf("sdk: revoke lease %016x: %w", s.id, err)
 		}
 	}
 }
@@ -174,6 +174,6 @@ func (s *Session) Orphan() {
 
 // end cancels the session and waits for its goroutines.
 func (s *Session) end() {
-	s.cancel(fmt.Errorf("%w: lease %x", ErrSessionClosed, s.id))
+	s.cancel(fmt.Errorf("%w: lease %016x", ErrSessionClosed, s.id))
 	s.workers.Wait()
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/internal/base/pbwire"
 	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // Result is the outcome of a command.
@@ -285,7 +286,7 @@ func (m *Machine) applyExpire(body []byte, term uint64, want bool) ([]byte, erro
 	w := m.begin()
 	for _, id := range ids {
 		if err := w.revoke(id); err != nil {
-			m.log.Debug("expired lease was already revoked", "lease", id)
+			m.log.Debug("expired lease was already revoked", "lease", keyspace.FormatLease(id))
 		}
 	}
 	w.commit()

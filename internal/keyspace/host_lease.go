@@ -1,7 +1,5 @@
 package keyspace
 
-import "fmt"
-
 // The ID of a host's lease consists of hostLeaseTag (16 bits), the host's number (32 bits) and a
 // serial number (16 bits). Serial numbers from firstReserved on may be granted in a full store.
 const (
@@ -73,7 +71,7 @@ func (h *Host) CheckLease(store Store, id int64, keys [][]byte, checkOther func(
 			_, err = h.checkStored(store, ref)
 		case c == HostOwnDependent:
 			// Such a key may be left over from an instance that another host has since registered.
-		case c == HostByRole && string(key) == fmt.Sprintf("%s%016x", Suspects, uint64(id)):
+		case c == HostByRole && string(key) == Suspects+FormatLease(id):
 			// The cluster attaches this key to an overdue lease, until the host renews it.
 		case !own:
 			return h.refuseLease(id)
@@ -91,5 +89,5 @@ func (h *Host) CheckLease(store Store, id int64, keys [][]byte, checkOther func(
 }
 
 func (h *Host) refuseLease(id int64) error {
-	return refuse("lease %x was not granted to node %s: request a new lease", uint64(id), h.Node)
+	return refuse("lease %s was not granted to node %s: request a new lease", FormatLease(id), h.Node)
 }

@@ -113,7 +113,8 @@ export class Hold {
 
   end() {
     clearTimeout(this.#timer)
-    this.#lost.abort(new Lost(`the lease ${this.lease} has ended, or could not be renewed in time`))
+    const lease = this.lease.padStart(16, '0')
+    this.#lost.abort(new Lost(`the lease ${lease} has ended, or could not be renewed in time`))
   }
 }
 
@@ -568,7 +569,7 @@ export class Client {
     /** @param {unknown} error */
     const failed = (error) => {
       if (!isTransient(error) && hold.held()) {
-        warn(`renewal of lease ${hold.lease}: ${error}`)
+        warn(`renewal of lease ${hold.lease.padStart(16, '0')}: ${error}`)
         if (statusOf(error)) hold.end() // a bad certificate does not end the lease
       }
       return pause()

@@ -136,7 +136,7 @@ class Hold:
     def check(self) -> None:
         """Raises Lost unless it is safe to act. Call it before each step of the work."""
         if not self.held():
-            raise Lost(f"the lease {self.lease} has ended, or could not be renewed in time")
+            raise Lost(f"the lease {self.lease.zfill(16)} has ended, or could not be renewed in time")
 
 
 class Item(Hold):
@@ -605,7 +605,7 @@ class Client:
                 set_deadline(self._renew(path, hold) if hold.held() else 0)
             except Error as error:
                 if not error.transient and hold.held():
-                    log.warning("renewal of lease %s: %s", hold.lease, error)
+                    log.warning("renewal of lease %s: %s", hold.lease.zfill(16), error)
                 if error.transient or not error.status:  # a bad certificate does not end the lease
                     return _pause()
                 hold.deadline = 0

@@ -31,6 +31,7 @@ import (
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/internal/base/logbudget"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
 	"github.com/musterhq/muster/internal/limit/fairshare"
@@ -308,7 +309,7 @@ func (s *Server) register(cfg Config, g *guard) error {
 	return nil
 }
 
-// leaseIDs returns a generator of random non-negative IDs.
+// leaseIDs returns a generator of random IDs.
 func leaseIDs(r io.Reader) func() int64 {
 	return func() int64 {
 		var b [8]byte
@@ -316,7 +317,7 @@ func leaseIDs(r io.Reader) func() int64 {
 		if _, err := io.ReadFull(r, b[:]); err != nil {
 			panic(fmt.Sprintf("v3rpc: cannot generate a lease ID: %v", err))
 		}
-		return int64(binary.BigEndian.Uint64(b[:]) &^ (1 << 63))
+		return keyspace.LongLeaseID(int64(binary.BigEndian.Uint64(b[:]) &^ (1 << 63)))
 	}
 }
 

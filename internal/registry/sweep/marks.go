@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/suspicion"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
@@ -32,7 +33,7 @@ const markSlack = 5
 // so none is left behind if no member deletes it.
 func Mark(ctx context.Context, node Node, j *journal.Journal, marks map[int64]suspicion.Mark) error {
 	w := writer{node, j}
-	v, own := node.View(), &pb.LeaseGrantRequest{ID: 1 + rand.Int64N(1<<62)}
+	v, own := node.View(), &pb.LeaseGrantRequest{ID: keyspace.LongLeaseID(rand.Int64N(1 << 62))}
 	var changes []keyChange
 	for id, mark := range marks {
 		l, _ := v.Leases.Lookup(id)

@@ -15,7 +15,8 @@ func leaseCommand(g *globals) *cobra.Command {
 		Use:   "lease",
 		Short: "Manage leases",
 		Long: `Manage leases. A lease ends when it is revoked or is not renewed within its TTL, and the keys
-attached to it are then deleted. Lease IDs are hexadecimal.`,
+attached to it are then deleted. Lease IDs are hexadecimal. An ID of more than 16 digits
+is read as decimal, which is how JSON prints it.`,
 		Example: `  muster ctl lease grant 60
   muster ctl put worker/7 busy --lease 694d7a3f2b1c9e05
   muster ctl lease keep-alive 694d7a3f2b1c9e05
@@ -25,12 +26,22 @@ attached to it are then deleted. Lease IDs are hexadecimal.`,
 	return cmd
 }
 
+// parseLeaseID parses a hexadecimal ID, or a decimal one that is too long to be hexadecimal. All IDs
+// that Muster chooses are that long.
+func parseLeaseID(s string) (int64, error) {
+	id, err := strconv.ParseInt(s, 16, 64)
+	if decimal, other := strconv.ParseInt(s, 10, 64); err != nil && other == nil {
+		return decimal, nil
+	}
+	return id, err
+}
+
 // leaseID parses the single argument of a lease command.
 func leaseID(args []string, usage string) (int64, error) {
 	if len(args) != 1 {
 		return 0, badArgs("%s", usage)
 	}
-	id, err := strconv.ParseInt(args[0], 16, 64)
+	id, err := parseLeaseID(args[0])
 	if err != nil {
 		return 0, badArgs("bad lease ID arg (%v), expecting ID in Hex", err)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"strconv"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -18,7 +17,7 @@ type putFlags struct {
 }
 
 func (o *putFlags) register(f *pflag.FlagSet) {
-	f.StringVar(&o.lease, "lease", "0", "hexadecimal ID of the lease to attach the key to")
+	f.StringVar(&o.lease, "lease", "0", "ID of the lease to attach the key to, as 'muster ctl lease' takes it")
 	f.BoolVar(&o.prevKV, "prev-kv", false, "also print the previous key and value")
 	f.BoolVar(&o.ignoreValue, "ignore-value", false, "keep the key's current value")
 	f.BoolVar(&o.ignoreLease, "ignore-lease", false, "keep the key's current lease")
@@ -77,7 +76,7 @@ func (o *putFlags) request(args []string, in io.Reader) (*pb.PutRequest, error) 
 		}
 		req.Value = value
 	}
-	id, err := strconv.ParseInt(o.lease, 16, 64)
+	id, err := parseLeaseID(o.lease)
 	if err != nil {
 		return nil, badArgs("bad lease ID (%v), expecting ID in Hex", err)
 	}

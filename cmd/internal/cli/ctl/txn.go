@@ -23,9 +23,9 @@ sections, each ended by an empty line: the conditions, the requests to run if al
 and the requests to run otherwise.
 
 A condition has the form TARGET("KEY") OP "OPERAND". TARGET is value, version, create, mod or lease
-(or val, ver, c, m), and OP is =, !=, < or >. Lease IDs are hexadecimal. A key that does not exist
-has version "0". A request is a get, put or del command with its flags. Like the command, a del
-keeps the keys under /muster/.`,
+(or val, ver, c, m), and OP is =, !=, < or >. Lease IDs are as 'muster ctl lease' takes them. A key
+that does not exist has version "0". A request is a get, put or del command with its flags. Like the
+command, a del keeps the keys under /muster/.`,
 		Example: `  # create the key unless it exists
   muster ctl txn <<'EOF'
   version("leader") = "0"

@@ -28,11 +28,7 @@ func parseCompare(line string) (*pb.Compare, error) {
 		return nil, badInput("malformed comparison: %s (unknown operator %s)", line, op)
 	}
 	c := &pb.Compare{Key: []byte(key), Result: result}
-	base := 10
-	if target == "lease" {
-		base = 16
-	}
-	number, numberErr := strconv.ParseInt(operand, base, 64)
+	number, numberErr := strconv.ParseInt(operand, 10, 64)
 	switch target {
 	case "ver", "version":
 		c.Target, c.TargetUnion = pb.Compare_VERSION, &pb.Compare_Version{Version: number}
@@ -41,6 +37,7 @@ func parseCompare(line string) (*pb.Compare, error) {
 	case "m", "mod":
 		c.Target, c.TargetUnion = pb.Compare_MOD, &pb.Compare_ModRevision{ModRevision: number}
 	case "lease":
+		number, numberErr = parseLeaseID(operand)
 		c.Target, c.TargetUnion = pb.Compare_LEASE, &pb.Compare_Lease{Lease: number}
 	case "val", "value":
 		c.Target, c.TargetUnion, numberErr = pb.Compare_VALUE, &pb.Compare_Value{Value: []byte(operand)}, nil

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/registry"
@@ -30,6 +31,8 @@ type agent struct {
 	awaits func(source string) bool
 	// nodeAddr returns this host's address.
 	nodeAddr func() (string, error)
+
+	copies *copyNames // safe for concurrent use
 
 	// stranded lists old leases that the agent has replaced but could not revoke. Their instances
 	// may still get traffic, so a drain waits for those leases to end.
@@ -277,9 +280,9 @@ func (a *agent) runPass(
 				return err
 			}
 		case errors.Is(err, sdk.ErrLeaseNotFound):
-			a.logger.Warn("lease is gone; registering again", "lease", a.lease)
+			a.logger.Warn("lease is gone; registering again", "lease", keyspace.FormatLease(a.lease))
 			a.dropLease()
-		case errors.Is(err, registry.ErrNotHeld):
+		case errors.Is(err, registry.ErrNotHeld), errors.Is(err, errCopyAppeared):
 			a.synced = false
 		default:
 			return err

@@ -16,8 +16,8 @@ func (r *Registrar) ProvideDrains(isDrained func(context.Context, registry.Ref) 
 
 // isOutOnPurpose reports whether s drains itself or has been drained.
 func (r *Registrar) isOutOnPurpose(ctx context.Context, s *Service) bool {
-	isDrained := r.isDrained.Load()
-	return s.Instance.State == registry.StateDraining || isDrained != nil && (*isDrained)(ctx, s.Instance.Ref())
+	isDrained, ref := r.isDrained.Load(), r.agent.copies.stored(s.Instance.Ref())
+	return s.Instance.State == registry.StateDraining || isDrained != nil && (*isDrained)(ctx, ref)
 }
 
 // followsDrain reports whether all targets of one of the node's alias checks are drained.

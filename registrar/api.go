@@ -96,7 +96,8 @@ var errAmbiguous = errors.New("several checks have this name: prefix the name wi
 func (r *Registrar) findCheck(name string) (probe.Key, error) {
 	var found []probe.Key
 	for k := range r.runner.States() {
-		if full := k.String(); full == name || strings.HasSuffix(full, "/"+name) {
+		// A program that was written for one copy may name the default ID.
+		if strings.HasSuffix("/"+k.String(), "/"+name) || strings.HasSuffix("/"+r.agent.copies.checkName(k), "/"+name) {
 			found = append(found, k)
 		}
 	}
@@ -126,7 +127,8 @@ type checkStatus struct {
 func (r *Registrar) serveStatus(w http.ResponseWriter) {
 	checks := map[string]checkStatus{}
 	for k, s := range r.Checks() {
-		checks[k.String()] = checkStatus{s.Status.String(), s.Since, s.Last.String(), s.At, s.Output}
+		name := r.agent.copies.checkName(k)
+		checks[name] = checkStatus{s.Status.String(), s.Since, s.Last.String(), s.At, s.Output}
 	}
 	w.Header().Set("Content-Type", "application/json")
 	enc := json.NewEncoder(w)

@@ -149,6 +149,8 @@ type ServiceConfig struct {
 	// shares of two limits: the number of services per source, and the number of concurrent probes.
 	// A user's alias checks see only the services that [Options.MayFollow] allows.
 	Registrant string `yaml:"-" json:",omitempty"`
+
+	defaultID bool // normalize has filled in ID
 }
 
 // Normalize fills in the defaults, deriving the node name from the host name. It converts names to

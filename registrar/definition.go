@@ -31,6 +31,7 @@ type definition struct {
 	registrant string
 	definers   map[string]string // who registered each check, by check ID, if known
 	heldBack   string            // why the instance is not registered; see Registrar.HoldBack
+	defaultID  bool              // the configuration gives no ID
 }
 
 type thresholds struct{ rise, fall int }
@@ -139,7 +140,7 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 	}
 	d := definition{
 		instance: in, checks: map[string]registry.Check{}, spec: spec,
-		deregisterAfter: s.DeregisterAfter, registrant: s.Registrant,
+		deregisterAfter: s.DeregisterAfter, registrant: s.Registrant, defaultID: s.defaultID,
 	}
 	d.definers, d.ownLimits, d.thresholds = map[string]string{}, map[string]time.Duration{}, map[string]thresholds{}
 	for k := range s.Checks {
@@ -210,6 +211,7 @@ func (s *ServiceConfig) normalize(node string) {
 		s.Name = strings.ToLower(s.Name)
 	}
 	if !s.isFreeText(s.ID) {
+		s.defaultID = s.defaultID || s.ID == ""
 		s.ID = cmp.Or(strings.ToLower(s.ID), registry.LocalID(node, s.Name))
 	}
 }

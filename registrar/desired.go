@@ -40,6 +40,8 @@ type desiredRecord struct {
 	// localReason says why a starting instance gets no traffic, if this host's log may say more
 	// about that than health.Reason does.
 	localReason string
+	// copyName is the name to which the instance moves if another copy has its ID; see copies.go.
+	copyName registry.Ref
 }
 
 // loggedReason returns the reason of a starting instance as this host's log shows it.

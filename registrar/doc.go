@@ -45,7 +45,8 @@
 // checks of that instance pass. The older one logs this and checks every few seconds whether the
 // instances are free again. If the newer one's checks fail, it takes over once the older one has
 // missed a renewal of its lease (previous.go). So does a newer one whose lease file was copied, if its
-// instances have other addresses (clone.go).
+// instances have other addresses (clone.go). Copies of a service on different ports can instead get
+// different IDs (copies.go).
 //
 // The default address is the local address of the route to the cluster. It is a loopback address
 // only if the whole cluster is on loopback (addr.go).

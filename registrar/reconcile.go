@@ -28,7 +28,11 @@ func (a *agent) reconcile(
 		desired = getDesired() // recompute, because a.read may have adopted stored instances
 		a.resyncAt = now().Add(time.Duration(float64(resyncEvery) * (0.9 + 0.2*a.random())))
 	}
-	if a.readPassed(ctx, now) {
+	moved, err := a.moveCopies(ctx, desired, records)
+	if err != nil {
+		return err
+	}
+	if a.readPassed(ctx, now) || moved {
 		desired = getDesired()
 	}
 	p := diff(desired, a.stored, a.conflicts, now())
@@ -192,6 +196,7 @@ func (a *agent) register(
 	takenOver := map[registry.Ref]bool{} // instances that an earlier registrar of this node held
 	for _, ref := range refs {
 		reg := registry.Registration{Instance: desired[ref].instance, Health: desired[ref].health}
+		reg.SpareCopies = desired[ref].copyName.ID != ""
 		if rec, ok := records[ref]; ok {
 			reg.Prev = &rec
 			replaced := a.former.revoke && rec.Lease == a.former.id
@@ -210,6 +215,9 @@ func (a *agent) register(
 		return err
 	})
 	conflicts, rest := registry.Conflicts(err)
+	if slices.ContainsFunc(conflicts, func(c *registry.ConflictError) bool { return c.Copy }) {
+		return errCopyAppeared
+	}
 	a.noteConflicts(conflicts, desired)
 	if rest != nil {
 		if len(refs) == 1 && len(conflicts) == 0 {

@@ -35,6 +35,9 @@ type Options struct {
 	// end with Close or Undrain. It has no effect if the host has rebooted since. It requires a
 	// lease file.
 	ResumeDrain bool
+	// AppendPorts gives an instance with a default ID the ID NODE-NAME-PORT if another copy of the
+	// service has NODE-NAME. Services and Checks, and the argument of Report, keep the default ID.
+	AppendPorts bool
 	// MayFollow, if set, decides whether a user may read a service. It returns nil if so, and
 	// sdk.ErrPermissionDenied if not. It is called before each probe of an alias check, with the
 	// user who registered that check, if there is one.
@@ -198,6 +201,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		rejected: map[registry.Ref]*rejection{},
 		draining: opts.ResumeDrain && mem.Draining, nodeAddr: r.nodeAddr, lapses: map[registry.Ref]time.Time{},
 		awaits: r.Awaits, keepLease: r.observe != nil, holders: map[registry.Ref]string{}, key: opts.Key,
+		copies: &copyNames{enabled: opts.AppendPorts, claimed: make(chan []registry.Ref, 1)},
 	}
 	r.mu.draining = r.agent.draining
 	r.reports = openReportFile(file, opts.Logger, r.checksToSave, r.wakeAgent)
@@ -275,6 +279,7 @@ func (r *Registrar) run(ctx context.Context) {
 			verifications, r.agent.retryAt = requested, time.Time{}
 			r.agent.retryRejected()
 		}
+		claiming := r.agent.copies.claiming.Load()
 		next, done := r.agent.step(ctx, func() map[registry.Ref]desiredRecord {
 			return r.desiredRecords(draining)
 		}, time.Now)
@@ -284,6 +289,9 @@ func (r *Registrar) run(ctx context.Context) {
 		r.publish(draining && done, resolveErr)
 		r.publishLease()
 		r.publishOutcome(verifications)
+		if claiming {
+			r.answerClaim()
+		}
 		r.wait(ctx, next)
 	}
 }

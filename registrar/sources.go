@@ -313,7 +313,8 @@ func (r *Registrar) nodeAddr() (string, error) {
 func (r *Registrar) desiredRecords(draining bool) map[registry.Ref]desiredRecord {
 	r.defining.Lock() // keeps the definitions consistent with the check states
 	defer r.defining.Unlock()
-	a, defs, states := r.agent, r.withLeaving(r.definitions()), r.runner.States()
+	a := r.agent
+	defs, states := a.copies.rename(r.withLeaving(r.definitions()), r.runner.States())
 	maps.DeleteFunc(a.adopted, func(ref registry.Ref, _ bool) bool { return a.stored[ref].outdated(defs[ref], states) })
 	for ref, refusal := range a.rejected {
 		if t := a.trackers[ref]; t != nil && (refusal.noSpace || refusal.overQuota) {
@@ -334,7 +335,7 @@ func (r *Registrar) desiredRecords(draining bool) map[registry.Ref]desiredRecord
 		if h := a.stored[ref]; h.encoded != "" { // a damaged record has no start
 			t.start = h.start
 		}
-		w.instance.StartUnixMS = t.start
+		w.instance.StartUnixMS, w.copyName = t.start, a.copies.target(defs[ref], defs)
 		a.typos.annotate(&w, draining)
 		out[ref] = w
 	}
@@ -353,7 +354,11 @@ func (r *Registrar) desiredRecords(draining bool) map[registry.Ref]desiredRecord
 		if h, ok := a.stored[ref]; ok {
 			stored = &h
 		}
-		if r.starting() && (stored == nil || stored.state == registry.StateDraining) {
+		switch {
+		case !r.starting():
+		case a.copies.claiming.Load() && (stored == nil || stored.state == registry.StateStarting):
+			w.reserve()
+		case stored == nil || stored.state == registry.StateDraining:
 			w.pending = true // a source that starts later may have a failing node check, or a maintenance
 		}
 		w.addNodeChecks(nodeChecks, stored, r.defining.batches > 0)

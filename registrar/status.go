@@ -88,6 +88,7 @@ func (r *Registrar) publish(drained bool, resolveErr error) {
 	defer r.mu.Unlock()
 	ready := len(s.Blocked) == 0 && len(s.Problems) == 0 && s.Error == "" && r.mu.defs != nil
 	for ref, d := range r.mu.defs {
+		ref = a.copies.stored(ref)
 		if d.heldBack != "" {
 			s.Problems = append(s.Problems, fmt.Sprintf("%s is held back: %s", ref, d.heldBack))
 		}

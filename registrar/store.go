@@ -93,6 +93,11 @@ func (s clientStore) Members(ctx context.Context) (urls []string, err error) {
 	return registry.Whereabouts(members)
 }
 
+func (s clientStore) Exists(ctx context.Context, key string) (bool, error) {
+	res, err := s.client.Get(ctx, key)
+	return len(res.KVs) > 0, err
+}
+
 func (s clientStore) History() string { return s.client.History() }
 
 func (s clientStore) Revoke(ctx context.Context, lease int64) error {

@@ -42,6 +42,8 @@ type ConflictError struct {
 	// Serving is set if the existing record has the same owner and an earlier epoch, and is past
 	// the STARTING state. A new record in the STARTING state does not replace such a record.
 	Serving bool
+	// Copy is set if the existing record was spared because of Registration.SpareCopies.
+	Copy bool
 }
 
 func (e *ConflictError) Error() string {
@@ -134,6 +136,9 @@ type Registration struct {
 	Health *Health
 	// Prev is the current record as returned by Fetch, or nil. Setting it saves a round trip.
 	Prev *Record
+	// SpareCopies keeps Register from replacing a record that [IsCopy], unless that record has the
+	// lease of Prev.
+	SpareCopies bool
 }
 
 // Register stores registrations under a lease (0 for none), in transactions within the configured
@@ -154,7 +159,7 @@ func (r *Registry) Register(ctx context.Context, lease int64, regs ...Registrati
 	var invalid []error
 	seen := make(map[Ref]bool, len(regs))
 	for _, reg := range regs {
-		w := write{in: reg.Instance, health: reg.Health}
+		w := write{in: reg.Instance, health: reg.Health, spareCopies: reg.SpareCopies}
 		// Also copies the endpoints, so that KeepUnknown cannot modify the caller's slice.
 		w.in.Normalize()
 		w.ref = w.in.Ref()
@@ -168,6 +173,7 @@ func (r *Registry) Register(ctx context.Context, lease int64, regs ...Registrati
 		}
 		seen[w.ref] = true
 		if p := reg.Prev; p != nil {
+			w.prevLease = p.Lease
 			if err := w.takeOver(p, lease); err != nil {
 				invalid = append(invalid, err)
 				continue
@@ -216,6 +222,8 @@ type write struct {
 	expected    int64
 	value       []byte
 	healthValue []byte
+	spareCopies bool  // Registration.SpareCopies
+	prevLease   int64 // the lease of Registration.Prev
 }
 
 // takeOver returns a *ConflictError if w may not replace the stored record p. Otherwise it copies
@@ -223,6 +231,9 @@ type write struct {
 func (w *write) takeOver(p *Record, lease int64) error {
 	decoded := p.Instance.ID != ""
 	held := lease != 0 && p.Lease == lease || !decoded || p.Rev == 0
+	if !held && w.spareCopies && (p.Lease == 0 || p.Lease != w.prevLease) && IsCopy(&p.Instance, &w.in) {
+		return &ConflictError{Ref: w.ref, Owner: p.Instance.Owner, Epoch: p.Instance.Epoch, Copy: true}
+	}
 	earlier := p.Instance.Owner == w.in.Owner && w.in.Owner != "" && p.Instance.Epoch <= w.in.Epoch
 	if !held && earlier && w.in.State == StateStarting && p.Instance.State != StateStarting {
 		return &ConflictError{Ref: w.ref, Owner: p.Instance.Owner, Epoch: p.Instance.Epoch, Serving: true}

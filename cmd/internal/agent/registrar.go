@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/files/textfile"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/protocol/removal"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/registrar"
@@ -31,8 +32,8 @@ type registrarPart struct {
 	meta  []string // the values of --node-meta
 	agent *agent
 	clash clashDetector
-	// beforeOpen, if set, runs once the API listens and before anything is registered.
-	beforeOpen func(apiURL string) error
+	// beforeRegistering is set in `muster registrar`; see OpenRegistrar.
+	beforeRegistering func(apiURL string, r *registrar.Registrar) error
 }
 
 func (p *registrarPart) declare(s *schema) {
@@ -99,9 +100,6 @@ func TrustFile(cfg *registrar.Config, untrusted error) {
 func (p *registrarPart) start(ctx context.Context, a *agent) error {
 	p.agent = a
 	listeners, url, err := p.listen()
-	if err == nil && p.beforeOpen != nil {
-		err = p.beforeOpen(url)
-	}
 	if err != nil {
 		return err
 	}
@@ -116,7 +114,7 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 	// Postpone removals until all parts have started, because a service may have moved to another
 	// source, such as from the file to --services-dir.
 	options.OnBatch = func(done func()) { a.serving = append(a.serving, done) }
-	options.OnLease = a.observeLease
+	options.OnLease, options.AppendPorts = a.observeLease, p.beforeRegistering != nil
 	if id := a.identity; id != nil {
 		options.Key = func() string { return string(id.Certificate().RawSubjectPublicKeyInfo) }
 		if a.observeLease == nil && id.Rights().Ephemeral > 0 {
@@ -127,6 +125,12 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 		return err
 	}
 	a.onStop(func() error { p.stop(ctx); return nil })
+	if p.beforeRegistering != nil {
+		if err := p.beforeRegistering(url, a.registrar); err != nil {
+			_ = a.registrar.CloseBecause(ctx, removal.Crashed) // on failure, the lease expires
+			return err
+		}
+	}
 	for _, l := range listeners {
 		a.serveHTTP(ctx, l, a.registrar.API())
 	}
@@ -252,9 +256,11 @@ type RegistrarConfig struct {
 // OpenRegistrar starts the agent with only the registrar, alias checks, presence and metrics. It is
 // for `muster registrar`, which does its own signal handling. Only the wait for the first enrollment
 // ends with ctx. The callback runs after the API has started to listen and before anything is
-// registered.
-func OpenRegistrar(ctx context.Context, cfg RegistrarConfig, log *slog.Logger, before func(apiURL string) error) (r *registrar.Registrar, stop func() error, err error) {
-	p := &registrarPart{beforeOpen: before}
+// registered. It may call the registrar's Claim.
+func OpenRegistrar(
+	ctx context.Context, cfg RegistrarConfig, log *slog.Logger, before func(apiURL string, r *registrar.Registrar) error,
+) (r *registrar.Registrar, stop func() error, err error) {
+	p := &registrarPart{beforeRegistering: before}
 	metrics := new(metricsPart)
 	c := newConfig(metrics, p, new(aliasPart), new(presencePart))
 	metrics.listen, c.EarlyDetection = cfg.MetricsListen, cfg.EarlyDetection

@@ -33,7 +33,7 @@ func withSafeRemedy(err error, node string) error {
 	}
 	return fmt.Errorf("cannot enroll as %s: %s: "+
 		"if this host runs 'muster agent', add the service to that agent instead (--service or --services-dir); "+
-		"beside another registrar, use the same --data-dir, and give each copy of a service its own --id; "+
+		"beside another registrar, use the same --data-dir; "+
 		"otherwise, %s. A token made with --name revokes the name's holder, so use one only if there is none "+
 		"or its data directory is lost", enroll.User(enroll.Agent, node), cause, separate)
 }

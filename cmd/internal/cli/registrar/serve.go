@@ -52,10 +52,11 @@ func keepRegistered(ctx context.Context, s service) error {
 	if len(s.command) == 0 {
 		ready = systemd.Waiting(enrolling, s.logger, "waiting for the cluster, to enroll this host")
 	}
-	reg, closeAgent, err := agent.OpenRegistrar(enrolling, s.cfg, s.logger, func(url string) (err error) {
+	reg, closeAgent, err := agent.OpenRegistrar(enrolling, s.cfg, s.logger, func(url string, r *lib.Registrar) (err error) {
 		// start the command first, so that nothing is registered if it fails
 		if len(s.command) > 0 {
-			cmd, err = startChild(s.command, withInstances(childEnv(url, s.cfg.API.Unix), s.cfg.Config))
+			env := withInstances(childEnv(url, s.cfg.API.Unix), claimInstances(enrolling, r, s.command[0]))
+			cmd, err = startChild(s.command, env)
 		}
 		return err
 	})

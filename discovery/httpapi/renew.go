@@ -43,7 +43,8 @@ func (a *API) checkRegistrations(ctx context.Context, lease int64) error {
 		return nil //nolint:nilerr // see above
 	}
 	if len(info.Keys) == 0 {
-		return httpx.Errorf(http.StatusNotFound, "nothing is registered with lease %016x any more: register again", lease)
+		return httpx.Errorf(http.StatusNotFound,
+			"nothing is registered with lease %016x any more: register again", lease)
 	}
 	registry, _ := a.registry()
 	lost, err := registry.TakeLosses(ctx, lease, info.Keys)
@@ -54,7 +55,8 @@ func (a *API) checkRegistrations(ctx context.Context, lease int64) error {
 }
 
 func leaseEndedError(lease int64) error {
-	return httpx.Errorf(http.StatusNotFound, "lease %016x has ended, and its registrations were removed: register again", lease)
+	return httpx.Errorf(http.StatusNotFound,
+		"lease %016x has ended, and its registrations were removed: register again", lease)
 }
 
 // lossError returns the error for lost registrations. Some may have been removed, and others taken
@@ -75,7 +77,8 @@ func (a *API) lossError(ctx context.Context, lease int64, losses []registry.Loss
 		}
 	}
 	if len(gone) > 0 {
-		return lostError{httpx.Errorf(http.StatusNotFound, "lease %016x is no longer attached to %s: register again", lease, strings.Join(gone, ", ")), gone}
+		return lostError{httpx.Errorf(http.StatusNotFound,
+			"lease %016x is no longer attached to %s: register again", lease, strings.Join(gone, ", ")), gone}
 	}
 	return lostError{httpx.Errorf(http.StatusConflict, "%s has taken over %s: stop one of the two programs, choose another id, or keep renewing until the id is free",
 		by, strings.Join(taken, ", ")), taken}

@@ -258,7 +258,8 @@ type RegistrarConfig struct {
 // ends with ctx. The callback runs after the API has started to listen and before anything is
 // registered. It may call the registrar's Claim.
 func OpenRegistrar(
-	ctx context.Context, cfg RegistrarConfig, log *slog.Logger, before func(apiURL string, r *registrar.Registrar) error,
+	ctx context.Context, cfg RegistrarConfig, log *slog.Logger,
+	before func(apiURL string, r *registrar.Registrar) error,
 ) (r *registrar.Registrar, stop func() error, err error) {
 	p := &registrarPart{beforeRegistering: before}
 	metrics := new(metricsPart)

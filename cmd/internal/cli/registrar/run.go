@@ -118,7 +118,7 @@ of 'muster registrar --config' instead, and give its check 'hide_body: false'.`,
 	fs.BoolVar(&f.worker, "worker", false, "register a service without a port")
 	fs.StringVar(&f.ns, "ns", "", "namespace; also spelled --namespace (default \"default\")")
 	config.Alias(fs, "namespace", "ns")
-	fs.StringVar(&f.id, "id", "", "instance id; each copy on a host needs its own (default NODE-NAME)")
+	fs.StringVar(&f.id, "id", "", "instance id (default NODE-NAME, or NODE-NAME-PORT for a second copy on a host)")
 	fs.StringVar(&f.node, "node", "", "node name (default the host name)")
 	fs.StringVar(&f.addr, "addr", "", "address to register: IP, host name, iface:NAME or cidr:PREFIX (default the local address used to reach the cluster)")
 	fs.StringVar(&f.version, "version", "", "the service's version")

@@ -52,14 +52,15 @@ func keepRegistered(ctx context.Context, s service) error {
 	if len(s.command) == 0 {
 		ready = systemd.Waiting(enrolling, s.logger, "waiting for the cluster, to enroll this host")
 	}
-	reg, closeAgent, err := agent.OpenRegistrar(enrolling, s.cfg, s.logger, func(url string, r *lib.Registrar) (err error) {
-		// start the command first, so that nothing is registered if it fails
+	start := func(url string, r *lib.Registrar) (err error) {
+		// start the command first, so that the instance gets no traffic if that fails
 		if len(s.command) > 0 {
 			env := withInstances(childEnv(url, s.cfg.API.Unix), claimInstances(enrolling, r, s.command[0]))
 			cmd, err = startChild(s.command, env)
 		}
 		return err
-	})
+	}
+	reg, closeAgent, err := agent.OpenRegistrar(enrolling, s.cfg, s.logger, start)
 	l := shutdown{reg: reg, cmd: cmd, policy: s.stop, signals: signals, logger: s.logger, timeout: s.cfg.Drain.Timeout}
 	if err != nil {
 		if cmd != nil {

@@ -3,7 +3,10 @@ package systemd
 import (
 	"context"
 	"os/exec"
+	"strings"
 	"time"
+
+	"github.com/musterhq/muster/internal/process/reaper"
 )
 
 // query returns the output of systemctl, which is empty on a host without systemd.
@@ -11,7 +14,9 @@ func query(ctx context.Context, args ...string) string {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "systemctl", args...)
-	cmd.Env = []string{}   // with NOTIFY_SOCKET, systemctl would send notifications of its own
-	out, _ := cmd.Output() // some queries report a state by failing
-	return string(out)
+	cmd.Env = []string{} // with NOTIFY_SOCKET, systemctl would send notifications of its own
+	var out strings.Builder
+	cmd.Stdout = &out
+	_ = reaper.Run(cmd) // some queries report a state by failing
+	return out.String()
 }

@@ -12,6 +12,8 @@ import (
 	"os/exec"
 	"strings"
 	"time"
+
+	"github.com/musterhq/muster/internal/process/reaper"
 )
 
 const (
@@ -60,7 +62,7 @@ func Run(ctx context.Context, argv []string) (string, error) {
 		}
 	}
 	setProcessGroup(cmd)
-	err := cmd.Run()
+	err := reaper.Run(cmd)
 	switch {
 	case errors.Is(err, exec.ErrWaitDelay):
 		// the command succeeded, but a daemon that it started holds its output open

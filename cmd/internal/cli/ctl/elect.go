@@ -27,8 +27,7 @@ Ctrl-C, then resign. With -l, print each new leader instead.
 
 With COMMAND, run it while leader. If the leadership is lost, stop COMMAND and campaign again. When
 COMMAND exits by itself, resign and exit with its exit code. COMMAND gets the same environment,
-input and signals as under 'muster ctl lock'. SIGHUP is passed on to it, and a standby ignores
-SIGHUP. A terminal that closes ends both.
+input and signals as under 'muster ctl lock'.
 
 With COMMAND, VALUE defaults to the host's name. A single word after '--' is the VALUE if it begins
 with a dash, or if the program runs under the name etcdctl.`,
@@ -73,9 +72,6 @@ with a dash, or if the program runs under the name etcdctl.`,
 func (h *holder) campaign(ctx context.Context, client *sdk.Client, name, value string, opts ...election.Option) error {
 	campaigning, finish := context.WithCancel(ctx)
 	defer finish()
-	if len(h.argv) > 0 {
-		h.reloads = catchReloads(campaigning)
-	}
 	err := election.Run(campaigning, client, name, []byte(value), func(_ context.Context, l *election.Leadership) error {
 		err := h.use(ctx, l)
 		lost := errors.Is(err, sdk.ErrSessionLost) || errors.Is(err, election.ErrNotLeader)

@@ -18,7 +18,7 @@ type holder struct {
 	*invocation
 	argv    []string // the job, if any
 	noWait  bool     // fail during an outage
-	reloads <-chan struct{}
+	signals signalPolicy
 
 	used   bool  // the resource was acquired
 	result error // the result of its use
@@ -26,7 +26,7 @@ type holder struct {
 
 // run calls recipe, which must acquire the resource and pass it to h.use with the same context.
 func (h *holder) run(ctx context.Context, recipe func(context.Context, *sdk.Client, hold.Hooks) error) error {
-	ctx, stop := h.interruptible(ctx)
+	ctx, stop := h.signals.catch(ctx, h.argv)
 	defer stop()
 	client, err := h.open(ctx)
 	if err == nil {
@@ -62,7 +62,7 @@ func (h *holder) use(ctx context.Context, r held) error {
 		return h.result
 	}
 	job := h.job(h.argv, "ETCD_LOCK_KEY="+r.Key(), fmt.Sprint("ETCD_LOCK_REV=", r.Token().Revision), "MUSTER_LOCK_TOKEN="+r.Token().String())
-	_, h.result = h.supervise(ctx, r.Context(), job, signalPolicy{reloads: h.reloads})
+	_, h.result = h.supervise(ctx, r.Context(), job, h.signals)
 	return h.result
 }
 

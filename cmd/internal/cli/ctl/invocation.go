@@ -6,10 +6,7 @@ import (
 	"errors"
 	"io"
 	"os"
-	"os/signal"
 	"sync"
-	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
@@ -203,41 +200,4 @@ func inParallel[T any](items []T, do func(i int, item T)) {
 		wg.Go(func() { do(i, item) })
 	}
 	wg.Wait()
-}
-
-// repeatTime is how long further signals count as part of the first. timeout(1) sends two.
-const repeatTime = 250 * time.Millisecond
-
-// interruptible returns a context that SIGINT or SIGTERM cancels. The context's cause is then an
-// error of type signaled. A second signal, after repeatTime, terminates the process.
-func (v *invocation) interruptible(ctx context.Context) (_ context.Context, stop func()) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
-	var watcher sync.WaitGroup
-	watcher.Go(func() {
-		select {
-		case s := <-signals:
-			time.AfterFunc(repeatTime, func() { signal.Stop(signals) })
-			if s, ok := s.(syscall.Signal); ok {
-				cancel(signaled{s})
-			}
-		case <-ctx.Done():
-		}
-	})
-	return ctx, func() {
-		if !errors.As(context.Cause(ctx), new(signaled)) {
-			signal.Stop(signals)
-		}
-		cancel(nil)
-		watcher.Wait()
-	}
-}
-
-// interruption returns the signal that ended ctx if there is one, and otherwise err.
-func interruption(ctx context.Context, err error) error {
-	if cause := context.Cause(ctx); err != nil && errors.As(cause, new(signaled)) {
-		return cause
-	}
-	return err
 }

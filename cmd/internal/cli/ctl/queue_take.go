@@ -51,7 +51,8 @@ each delivery of the item: pass it to any resource that must reject earlier work
 On SIGINT or SIGTERM, a running COMMAND may finish for --grace-period, or until a second signal. It
 then gets the same signals as under 'muster ctl lock'. After a signal, even one from systemd or a
 terminal, the item is returned to the queue whatever the exit code; see --trust-exit-code. That
-attempt is not counted, nor is one in which COMMAND cannot be started.
+attempt is not counted, nor is one in which COMMAND cannot be started. SIGQUIT counts as SIGTERM.
+SIGHUP, SIGUSR1 and SIGUSR2 are forwarded to a running COMMAND, and do not stop the worker.
 
 Docker kills a container 10 s after SIGTERM, so the default leaves COMMAND 2 s to clean up. Set
 --grace-period to your supervisor's stop timeout minus the clean-up time, with a second to spare.
@@ -73,7 +74,7 @@ death in a row, up to 5 minutes.`,
 				return badArgs("queue take: --forever and --no-wait cannot be used together")
 			}
 			t.invocation, t.name, t.command = v, args[0], args[1:]
-			ctx, stop := v.interruptible(ctx)
+			ctx, stop := t.stopping.catch(ctx, t.command)
 			defer stop()
 			client, err := v.open(ctx)
 			if err != nil {

@@ -48,15 +48,17 @@ func (v *invocation) job(argv []string, vars ...string) *exec.Cmd {
 
 // A signalPolicy says what signals to ctl mean for its job. By default, they are passed on at once.
 type signalPolicy struct {
-	grace         time.Duration // how long SIGINT and SIGTERM are held back
+	grace         time.Duration // how long a stop signal is held back
 	trustExitCode bool
-	reloads       <-chan struct{} // see catchReloads
+	worker        bool          // the subcommand runs a job for each unit of work
+	router        *signalRouter // set by catch
 }
 
 // register adds the flags of a command that runs a job for each unit of work.
 func (p *signalPolicy) register(f *pflag.FlagSet, unit string) {
+	p.worker = true
 	f.DurationVar(&p.grace, "grace-period", defaultGracePeriod,
-		"how long a running COMMAND may continue after SIGINT or SIGTERM, before it gets that signal; "+
+		"how long a running COMMAND may continue after SIGINT, SIGTERM or SIGQUIT, before it is signalled; "+
 			"set it to your supervisor's stop timeout minus the time that COMMAND needs to clean up")
 	f.BoolVar(&p.trustExitCode, "trust-exit-code", false,
 		"treat the "+unit+" as finished whenever COMMAND exits with 0, even after a signal")
@@ -79,25 +81,28 @@ type supervisor struct {
 	held     context.Context
 	session  *sdk.Session // nil if nothing can be lost
 
-	exit      proctree.Exit
-	cause     signaled         // ctl's own signal
-	stoppedAt time.Time        // when that arrived
-	graceOver <-chan time.Time // nil unless it is being held back
-	passedOn  bool
-	failed    error // if set, replaces the command's result
-	kill      <-chan time.Time
+	exit        proctree.Exit
+	cause       signaled         // ctl's own signal
+	stoppedAt   time.Time        // when that arrived
+	graceOver   <-chan time.Time // nil unless it is being held back
+	passedOn    bool
+	forwardedAt time.Time // when the job last got a signal that need not stop it
+	failed      error     // if set, replaces the command's result
+	kill        <-chan time.Time
 }
 
 // supervise runs cmd until it exits, ctx ends, or the resource with the context held is about to be
 // lost. Except after a normal exit, it returns only when all descendants of cmd are gone. ctx must
-// come from interruptible.
+// come from p.catch.
 //
 // The error carries the command's exit code. If stopped is true, ctx has ended, and the work must
 // be considered unfinished: the command got a signal, and many programs then exit with 0.
 func (v *invocation) supervise(ctx, held context.Context, cmd *exec.Cmd, p signalPolicy) (stopped bool, err error) {
 	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
+	signal.Notify(signals, p.stops()...)
 	defer signal.Stop(signals)
+	forwards, detach := p.router.attach()
+	defer detach()
 	if ctx.Err() != nil {
 		return true, waitError(ctx, nil)
 	}
@@ -110,14 +115,7 @@ func (v *invocation) supervise(ctx, held context.Context, cmd *exec.Cmd, p signa
 	if s.session != nil {
 		deadline, checks = s.session.Deadline(), time.Tick(s.checkInterval())
 	}
-	if len(s.reloads) > 0 {
-		<-s.reloads // it arrived before the command ran
-	}
-	start := proctree.Start
-	if s.grace > 0 {
-		start = proctree.StartWitnessed
-	}
-	if s.tree, err = start(cmd, terminal.Is(v.in), deadline); err != nil {
+	if s.tree, err = p.router.relay.Start(cmd, terminal.Is(v.in), s.grace > 0, deadline); err != nil {
 		return false, &failure{code: exitError, text: err.Error(), hint: errNotStarted.Error() + "; check its path and permissions", cause: errNotStarted}
 	}
 	var gone <-chan struct{}
@@ -130,8 +128,9 @@ func (v *invocation) supervise(ctx, held context.Context, cmd *exec.Cmd, p signa
 			s.stop(ctx)
 		case <-s.graceOver:
 			s.passOn()
-		case <-s.reloads:
-			s.tree.Signal(syscall.SIGHUP)
+		case sig := <-forwards:
+			s.forwardedAt = time.Now()
+			s.tree.Forward(sig)
 		case <-lost:
 			lost = nil
 			s.checkSession()
@@ -232,7 +231,7 @@ func (s *supervisor) endOrphans() bool {
 	case s.kill != nil: // after a second signal
 	case s.passedOn:
 		s.kill = time.After(orphanGrace)
-	case s.exit.Signal != 0:
+	case s.exit.Signal != 0, time.Since(s.forwardedAt) < proctree.ReactionTime:
 		s.terminate(orphanGrace)
 	default:
 		return false

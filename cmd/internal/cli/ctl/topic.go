@@ -154,7 +154,7 @@ therefore loses its unread messages when it stops.`,
 			if err != nil {
 				return err
 			}
-			ctx, stop := v.interruptible(ctx)
+			ctx, stop := stopping.catch(ctx, command)
 			defer stop()
 			v.warnIfUnreachable(ctx, client, strings.TrimSuffix(args[0], "/"))
 			t, n := topic.New(client, args[0]), 0

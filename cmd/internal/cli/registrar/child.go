@@ -5,18 +5,21 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"os/signal"
 	"sync"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/musterhq/muster/cmd/internal/support/proctree"
+	"github.com/musterhq/muster/internal/process/reaper"
 	"github.com/musterhq/muster/internal/process/systemd"
 	"github.com/musterhq/muster/internal/protocol/removal"
 )
 
-// reactionTime is how long after SIGUSR1 or SIGUSR2 the command's exit is attributed to that signal.
-const reactionTime = time.Second
+// reapRetry is how soon orphans are reaped after an awaited process has hidden them.
+const reapRetry = 10 * time.Millisecond
 
 // A child is the wrapped command, running in its own process group.
 type child struct {
@@ -29,7 +32,7 @@ type child struct {
 		ended  bool
 		status unix.WaitStatus
 		// catchUp, if set, sends the last forwarded signal to the processes that were spared it.
-		catchUp func(exit unix.WaitStatus)
+		catchUp func(proctree.Exit)
 	}
 }
 
@@ -44,86 +47,76 @@ func startChild(argv, env []string) (*child, error) {
 		}
 		return nil, &ExitError{Code: code, Why: fmt.Sprintf("command: %v", err)}
 	}
-	attr := &syscall.SysProcAttr{Setpgid: true}
-	if inForeground(os.Stdin) {
-		// Put the command in the foreground, because a background process group is stopped when it
-		// reads from the terminal.
-		attr.Foreground, attr.Ctty = true, int(os.Stdin.Fd()) //nolint:gosec // a file descriptor
-	}
 	path, argv = systemd.Delegate(path, argv)
-	p, err := os.StartProcess(path, argv, &os.ProcAttr{Env: env, Files: []*os.File{os.Stdin, os.Stdout, os.Stderr}, Sys: attr})
+	terminal := proctree.SaveTerminal()
+	attr := &os.ProcAttr{Env: env, Files: []*os.File{os.Stdin, os.Stdout, os.Stderr}, Sys: proctree.OwnGroup()}
+	p, err := os.StartProcess(path, argv, attr)
 	if err != nil {
+		terminal.Restore(0, proctree.Exit{})
 		return nil, &ExitError{Code: 126, Why: fmt.Sprintf("command: %v", err)}
 	}
+	// The command may hold the terminal, and with "stty tostop", a log line would then suspend this process.
+	signal.Ignore(syscall.SIGTTOU)
+
 	c := &child{pid: p.Pid, started: time.Now(), done: make(chan struct{})}
 	_ = p.Release() // the reap method waits for the process instead
-	go c.reap()
+	go c.reap(terminal, proctree.CatchSuspensions())
 	return c, nil
 }
 
-// inForeground reports whether f is a terminal with this process group in the foreground.
-func inForeground(f *os.File) bool {
-	pgrp, err := unix.IoctlGetInt(int(f.Fd()), unix.TIOCGPGRP) //nolint:gosec // a file descriptor
-	return err == nil && pgrp == unix.Getpgrp()
-}
+// reap follows the command's state, and collects the orphans that this process adopts as PID 1. It
+// runs until this process exits. One goroutine does all of this, so that it never acts on a
+// suspension that it has ended since.
+func (c *child) reap(terminal proctree.Terminal, suspensions <-chan os.Signal) {
+	changes := make(chan os.Signal, 1)
+	signal.Notify(changes, syscall.SIGCHLD)
 
-// reap waits for child processes until the wrapped command has exited. If this process is PID 1, it
-// also inherits orphans and must reap them. Those that exit later are left to reapOrphans.
-func (c *child) reap() {
-	defer close(c.done)
-	for {
-		var ws unix.WaitStatus
-		pid, err := unix.Wait4(-1, &ws, 0, nil)
-		switch {
-		case errors.Is(err, unix.EINTR):
-			continue
-		case err != nil, pid == c.pid && (ws.Exited() || ws.Signaled()):
-			c.recordExit(ws)
-			return
+	for awaited := c.pid; ; {
+		if awaited != 0 && c.poll(terminal) {
+			awaited = 0
+		}
+		var retry <-chan time.Time
+		if !reaper.Collect(awaited) {
+			retry = time.After(reapRetry)
+		}
+
+		select {
+		case <-changes:
+		case <-retry:
+		case <-suspensions:
+			proctree.SuspendWith(c.pid)
 		}
 	}
 }
 
-// reapOrphans reaps the child processes that have exited. Call it only after the command has exited.
-func reapOrphans() {
-	for pid := 1; pid > 0; {
-		pid, _ = unix.Wait4(-1, nil, unix.WNOHANG, nil) // it fails if there are no children
+// poll handles a change of the command's state, and reports whether the command has exited.
+func (c *child) poll(terminal proctree.Terminal) (exited bool) {
+	var ws unix.WaitStatus
+	switch pid, err := unix.Wait4(c.pid, &ws, unix.WNOHANG|unix.WUNTRACED, nil); {
+	case err == nil && pid == 0:
+		return false
+	case err == nil && !ws.Exited() && !ws.Signaled():
+		proctree.FollowSuspension(c.pid, ws.StopSignal())
+		return false
 	}
-}
 
-// recordExit stores the command's status. Processes that were spared its last signal get that signal
-// now, so that a wrapper script does not leave its program behind.
-func (c *child) recordExit(ws unix.WaitStatus) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
+	exit := proctree.ExitOf(syscall.WaitStatus(ws))
 	c.mu.ended, c.mu.status = true, ws
 	if c.mu.catchUp != nil {
-		c.mu.catchUp(ws)
+		c.mu.catchUp(exit)
 	}
+	terminal.Restore(c.pid, exit)
+	close(c.done)
+	return true
 }
 
-// signal forwards s to the command's process group. SIGHUP goes to the command alone, because it asks a
-// server to reload, but would kill the server's workers. So does the watchdog's SIGABRT.
+// signal forwards s to the command's process group, or to the members for which it is meant.
 func (c *child) signal(s syscall.Signal) {
-	c.whileRunning(func() {
-		switch s {
-		case syscall.SIGHUP:
-			c.mu.catchUp = func(unix.WaitStatus) { group(c.pid).signal(s) }
-			_ = unix.Kill(c.pid, s)
-		case syscall.SIGABRT:
-			_ = unix.Kill(c.pid, s)
-		case syscall.SIGUSR1, syscall.SIGUSR2:
-			spared, sent := group(c.pid).signalHandlers(s), time.Now()
-			c.mu.catchUp = func(exit unix.WaitStatus) {
-				if exit.Signal() == s || time.Since(sent) < reactionTime {
-					signalRunning(spared, s)
-				}
-			}
-		default:
-			group(c.pid).signal(s)
-		}
-	})
+	job := proctree.Job{Command: c.pid, List: group(c.pid).members, SignalAll: group(c.pid).signal}
+	c.whileRunning(func() { c.mu.catchUp = job.Forward(s) })
 }
 
 // whileRunning calls send, which signals the command, unless the command has exited.

@@ -6,9 +6,8 @@
 //
 // # The wrapped command
 //
-// The command runs in its own process group, to which signals are forwarded. SIGHUP goes to the
-// command alone, and SIGUSR1 and SIGUSR2 spare the members that they would kill. Those get the signal
-// only if it ends the command.
+// The command runs in its own process group. Package proctree decides which members get a forwarded
+// signal, and keeps the terminal usable.
 //
 // The first stop signal is forwarded only after the instances have been drained, a second one is
 // forwarded immediately, and a third kills the command. A [stopper] decides when each process gets

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/agent"
 	"github.com/musterhq/muster/cmd/internal/support/daemonid"
+	"github.com/musterhq/muster/cmd/internal/support/proctree"
 	"github.com/musterhq/muster/internal/process/systemd"
 	"github.com/musterhq/muster/internal/protocol/removal"
 	lib "github.com/musterhq/muster/registrar"
@@ -32,15 +33,13 @@ func serve(ctx context.Context, s service) error {
 }
 
 func keepRegistered(ctx context.Context, s service) error {
-	handled := []os.Signal{
-		syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT,
-		syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH, syscall.SIGCONT,
-	}
+	handled := []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGWINCH, syscall.SIGCONT}
 	if len(s.command) > 0 && systemd.IsWatched() {
 		handled = append(handled, syscall.SIGABRT) // systemd sends it here when the command has hung
 	}
-	signals, stopSignals := notify(s.stop, handled...)
-	defer stopSignals()
+	relay := proctree.NewRelay(s.stop.isRequest, handled...) // the number of requests matters
+	defer relay.Stop()
+	signals := relay.C
 
 	if s.cfg.Services == nil {
 		s.logger.Warn("no services to register; list them under the 'services' key in the configuration file")
@@ -56,7 +55,7 @@ func keepRegistered(ctx context.Context, s service) error {
 		// start the command first, so that the instance gets no traffic if that fails
 		if len(s.command) > 0 {
 			env := withInstances(childEnv(url, s.cfg.API.Unix), claimInstances(enrolling, r, s.command[0]))
-			cmd, err = startChild(s.command, env)
+			relay.Spawn(func() { cmd, err = startChild(s.command, env) })
 		}
 		return err
 	}
@@ -86,7 +85,7 @@ func keepRegistered(ctx context.Context, s service) error {
 				l.timeout = reg.Config().Drain.Timeout
 			case cmd != nil:
 				cmd.signal(sig.(syscall.Signal)) //nolint:forcetypeassert // as above
-			case sig == syscall.SIGHUP || sig == syscall.SIGQUIT:
+			case (sig == syscall.SIGHUP && !relay.Nohup) || sig == syscall.SIGQUIT:
 				// there is no command to forward the signal to, so shut down
 				return l.run(ctx, syscall.SIGTERM)
 			}

@@ -160,12 +160,11 @@ func (l *shutdown) stopOthers() {
 
 // await waits until the signalled processes have exited, the deadline, or a request to stop.
 func (l *shutdown) await(s *stopper, deadline time.Time) {
-	reapOrphans()
 	if names := s.remaining(); len(names) > 0 {
 		l.logger.Info("waiting for the command's other processes to stop", "processes", names)
 	}
 
-	for timeout := time.After(time.Until(deadline)); len(s.remaining()) > 0; reapOrphans() {
+	for timeout := time.After(time.Until(deadline)); len(s.remaining()) > 0; {
 		select {
 		case sig := <-l.signals:
 			if l.isRequest(sig) {

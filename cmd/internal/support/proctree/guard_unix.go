@@ -8,25 +8,19 @@ import (
 	"math"
 	"os"
 	"os/signal"
-	"runtime"
 	"slices"
 	"strconv"
 	"sync/atomic"
 	"syscall"
 	"time"
 
+	"github.com/musterhq/muster/cmd/internal/support/procinfo"
 	"github.com/musterhq/muster/internal/base/retry"
 )
 
 // guardName is the guard's argv[0]. It does not contain the program's name, so that killing the
 // owner by name leaves the guard to clean up.
 const guardName = "job-guard"
-
-// placeholderVariable is set in the environment of the guard's placeholder.
-const placeholderVariable = "JOB_GUARD_PLACEHOLDER"
-
-// witnessTime is how long the witness may take to die of Ctrl-C.
-const witnessTime = 500 * time.Millisecond
 
 const never time.Duration = math.MaxInt64
 
@@ -37,13 +31,14 @@ type launch struct {
 	Args       []string
 	OwnerArgs  []string
 	OnTerminal bool          // keep the command in the owner's process group, so that it can read
-	Witnessed  bool          // see StartWitnessed
+	Witnessed  bool          // see Relay.Start
 	Deadline   time.Duration // see clock
 }
 
 // An order is a later message of the owner. One field is set.
 type order struct {
 	Signal   syscall.Signal
+	Forward  syscall.Signal
 	Deadline time.Duration
 	Release  bool
 }
@@ -52,7 +47,7 @@ type order struct {
 // on the main thread, to which Linux ties the command's parent-death signal.
 func init() {
 	if os.Getenv(placeholderVariable) != "" {
-		awaitKill()
+		runPlaceholder()
 		syscall.Exit(0)
 	}
 	if len(os.Args) < 2 || os.Args[0] != guardName {
@@ -65,29 +60,16 @@ func init() {
 	}
 }
 
-// awaitKill is all that the placeholder does; see startPlaceholder. It returns if the guard has died.
-func awaitKill() {
-	signal.Ignore(syscall.SIGHUP, syscall.SIGQUIT)
-	dieAtOnce(syscall.SIGINT)
-	dieAtOnce(syscall.SIGTERM)
-	if os.Args[0] != guardName {
-		takeOwnersName()
-	}
-	parent := os.Getppid()
-	_ = syscall.Close(0) // tells the guard that this process is ready
-	for parent != 1 && parent == os.Getppid() {
-		time.Sleep(time.Second)
-	}
-}
-
 type guard struct {
 	launch
-	pid   int
-	group int // the command's process group, or 0 if it is the owner's
+	pid        int
+	group      int // the command's process group, or 0 if it is the owner's
+	ownerGroup int
 	// witness is the ID of the placeholder, until it is collected. On a terminal, its death shows
 	// that a signal was sent to the owner's whole process group.
 	witness atomic.Int64
-	// stops receives SIGINT and SIGTERM, which only a sender that signals every process sends here.
+	queries *os.File // connected to the placeholder
+	// stops receives SIGINT, SIGTERM and SIGQUIT, which come only from a sender that signals every process.
 	stops   chan os.Signal
 	reports *gob.Encoder
 }
@@ -96,13 +78,14 @@ func runGuard(owner *os.File) {
 	// Catch these signals instead of ignoring them, because the command would inherit that.
 	stops, others := make(chan os.Signal, 1), make(chan os.Signal, 1)
 	for s, caught := range map[os.Signal]chan os.Signal{
-		syscall.SIGINT: stops, syscall.SIGTERM: stops, syscall.SIGHUP: others, syscall.SIGQUIT: others,
+		syscall.SIGINT: stops, syscall.SIGTERM: stops, syscall.SIGQUIT: stops, syscall.SIGHUP: others,
 	} {
 		if !signal.Ignored(s) {
 			signal.Notify(caught, s)
 		}
 	}
 	g, messages := &guard{stops: stops, reports: gob.NewEncoder(owner)}, gob.NewDecoder(owner)
+	g.ownerGroup = syscall.Getpgrp()
 	if messages.Decode(&g.launch) != nil {
 		return
 	}
@@ -143,79 +126,14 @@ func (g *guard) start() (err error) {
 		return &os.PathError{Op: "fork/exec", Path: g.Path, Err: err}
 	}
 	// Leave the owner's process group, which may be suspended or killed as a whole.
-	_ = syscall.Setpgid(0, 0) // fails only for a session leader
-	return nil
-}
-
-// startPlaceholder starts the process that founds the command's process group. If the command led it,
-// setsid(1) would fork and exit at once, and setsid(2) would fail. On a terminal, the placeholder
-// stays in the owner's group.
-func (g *guard) startPlaceholder() error {
-	args := []string{guardName, "group"}
-	if g.Witnessed {
-		// Whoever stops the owner by name or by pattern may select the command too. The command's own
-		// name would mislead a command that looks for other copies of itself.
-		args = g.OwnerArgs
-	}
-	ready, starting, err := os.Pipe()
-	if err != nil {
-		return err
-	}
-	defer ready.Close()
-	pid, err := syscall.ForkExec(g.Self, args, &syscall.ProcAttr{
-		Env:   []string{placeholderVariable + "=1"},
-		Files: []uintptr{starting.Fd()},
-		Sys:   &syscall.SysProcAttr{Setpgid: !g.OnTerminal},
-	})
-	_ = starting.Close()
-	if err != nil {
-		return err
-	}
-	g.witness.Store(int64(pid))
-	if !g.OnTerminal {
-		g.group = pid
-	}
-	if g.Witnessed {
-		// A witness can miss a signal while it starts. The pipe closes once it is ready or dead.
-		_, _ = ready.Read(make([]byte, 1))
+	if g.OnTerminal {
+		// The kernel takes a parent in another group of the session for a shell, and would let Ctrl-Z
+		// suspend the owner's group even if nothing can resume it, as under ssh -t.
+		_, _ = syscall.Setsid() // fails only for a group's leader
+	} else {
+		_ = syscall.Setpgid(0, 0) // fails only for a session leader
 	}
 	return nil
-}
-
-// stoppedEarly reports whether a witnessed command was signalled before it existed. It must not start
-// then, because the signal counts as delivered. Its result is that of a command that died at once.
-func (g *guard) stoppedEarly() (exit Exit, stopped bool) {
-	if !g.Witnessed {
-		return Exit{}, false
-	}
-	flushSignals()
-	if len(g.stops) == 0 {
-		return Exit{}, false
-	}
-	s, _ := (<-g.stops).(syscall.Signal)
-	exit = killedBy(s)
-	exit.Signalled = true
-	return exit, true
-}
-
-// dismissWitness kills the placeholder, and reports whether it was still alive.
-func (g *guard) dismissWitness() (alive bool) {
-	pid := int(g.witness.Swap(0))
-	if pid == 0 {
-		return false
-	}
-	_ = syscall.Kill(pid, syscall.SIGKILL) // cannot fail before the process is collected
-	var status syscall.WaitStatus
-	_, err := syscall.Wait4(pid, &status, 0, nil)
-	return err == nil && status.Signal() == syscall.SIGKILL
-}
-
-// wasSignalled returns [Exit.Signalled] for a command that has just exited.
-func (g *guard) wasSignalled() bool {
-	alive := g.dismissWitness()
-	flushSignals()
-	mayBeDying := g.OnTerminal && runtime.GOOS != "linux" // see dieAtOnce
-	return g.Witnessed && (len(g.stops) > 0 || !alive || mayBeDying)
 }
 
 // readOrders relays the owner's orders. The owner's exit counts as an order to kill.
@@ -245,7 +163,7 @@ func (g *guard) reap(exits chan<- Exit) {
 			}
 			return
 		case pid == g.pid:
-			exit := exitOf(status)
+			exit := ExitOf(status)
 			exit.Signalled = g.wasSignalled()
 			exits <- exit
 		default:
@@ -254,7 +172,8 @@ func (g *guard) reap(exits chan<- Exit) {
 	}
 }
 
-func exitOf(status syscall.WaitStatus) Exit {
+// ExitOf describes the status of a process that has ended.
+func ExitOf(status syscall.WaitStatus) Exit {
 	if status.Signaled() {
 		return killedBy(status.Signal())
 	}
@@ -269,7 +188,8 @@ func (g *guard) serve(orders <-chan order, exits <-chan Exit) {
 	// A process may fork between being listed and being killed, so killing takes several rounds.
 	kill, backoff := time.NewTimer(never), retry.Backoff{First: 2 * time.Millisecond, Max: time.Second}
 	var interrupt <-chan time.Time
-	exited := false
+	exited, forwards := false, make(chan os.Signal)
+	go g.forward(coalesce(forwards, nil, nil))
 	for {
 		select {
 		case exit, ok := <-exits:
@@ -286,7 +206,8 @@ func (g *guard) serve(orders <-chan order, exits <-chan Exit) {
 			kill.Reset(backoff.Next())
 		case <-interrupt:
 			if g.witness.Load() != 0 { // the owner alone was signalled
-				signalAll(slices.DeleteFunc(g.targets(false), func(pid int) bool { return !inForeground(pid) }), syscall.SIGINT)
+				elsewhere := func(pid int) bool { return !g.inOwnerGroup(pid) }
+				signalAll(slices.DeleteFunc(g.targets(false), elsewhere), syscall.SIGINT)
 			}
 		case o := <-orders:
 			switch {
@@ -294,15 +215,15 @@ func (g *guard) serve(orders <-chan order, exits <-chan Exit) {
 				return
 			case o.Signal == syscall.SIGKILL:
 				kill.Reset(0)
-			case o.Signal == syscall.SIGHUP:
+			case o.Forward != 0:
 				if !exited {
-					signalAll([]int{g.pid}, o.Signal)
+					forwards <- o.Forward
 				}
 			case o.Signal != 0:
 				targets := g.targets(false)
 				if o.Signal == syscall.SIGINT && g.OnTerminal {
-					// The foreground processes may have received Ctrl-C already.
-					targets, interrupt = slices.DeleteFunc(targets, inForeground), time.After(witnessTime)
+					// The owner's group may have received Ctrl-C already.
+					targets, interrupt = slices.DeleteFunc(targets, g.inOwnerGroup), time.After(witnessTime)
 				}
 				signalAll(targets, o.Signal)
 				signalAll(g.targets(false), syscall.SIGCONT) // a suspended process cannot handle a signal
@@ -311,6 +232,46 @@ func (g *guard) serve(orders <-chan order, exits <-chan Exit) {
 			}
 		}
 	}
+}
+
+// forward passes signals on. That can be slow, so it must not delay serve, which enforces the deadline.
+func (g *guard) forward(signals <-chan os.Signal) {
+	job := Job{Command: g.pid, List: g.list, SignalAll: func(s syscall.Signal) {
+		signalAll(g.withoutWitness(g.targets(false)), s)
+	}}
+	// A placeholder with the owner's name also gets the signals that are sent to the owner by name.
+	canTell := g.OnTerminal && !g.Witnessed
+	if canTell {
+		g.awaitWitness()
+	}
+
+	for received := range signals {
+		s, _ := received.(syscall.Signal)
+		if delivered := canTell && g.witnessed(s) && g.inOwnerGroup(g.pid); !delivered {
+			job.Forward(s) // if the command ends, the owner stops the processes that were spared
+		}
+	}
+}
+
+func (g *guard) inOwnerGroup(pid int) bool {
+	group, err := syscall.Getpgid(pid)
+	return err == nil && group == g.ownerGroup
+}
+
+// list returns the state of the targets.
+func (g *guard) list() (processes []procinfo.Process, ok bool) {
+	pids, ok := descendants(false)
+	for _, pid := range g.withoutWitness(pids) {
+		if p, exists := procinfo.Read(pid); exists {
+			processes = append(processes, p)
+		}
+	}
+	return processes, ok
+}
+
+// withoutWitness removes the placeholder, which would take a forwarded signal for one to its group.
+func (g *guard) withoutWitness(pids []int) []int {
+	return slices.DeleteFunc(pids, func(pid int) bool { return int64(pid) == g.witness.Load() })
 }
 
 // targets lists the processes to signal. The trees of nested guards are included only if nested is

@@ -1,4 +1,6 @@
-// Package proctree runs a command so that it can be stopped together with its descendants.
+// Package proctree runs a command so that it can be stopped together with its descendants. It also
+// holds the rules for signals and the terminal that ctl's jobs share with the sidecar, which has no
+// guard: [Relay], [Job] and [Terminal].
 //
 // On Unix, [Start] runs the current executable again as a guard, which starts the command. The
 // guard kills the tree if its owner exits without calling [Tree.Release], or lets a deadline pass.
@@ -27,8 +29,9 @@ type Exit struct {
 	Code   int            // as a shell reports it
 	Signal syscall.Signal // the signal that ended the command, or 0
 	Late   bool           // the deadline had passed
-	// Signalled is set if the command may have received SIGINT or SIGTERM together with its owner, as
-	// from a terminal, a service manager or killall. A signal to the command alone goes unnoticed.
+	// Signalled is set if the command may have received SIGINT, SIGTERM or SIGQUIT together with its
+	// owner, as from a terminal, a service manager or killall. A signal to the command alone goes
+	// unnoticed.
 	Signalled bool
 }
 

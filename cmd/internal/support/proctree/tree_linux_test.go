@@ -118,13 +118,14 @@ func TestANestedTreeIsLeftToItsOwner(t *testing.T) {
 }
 
 func TestASignalIsWitnessedFromTheStart(t *testing.T) {
-	if inForeground(os.Getpid()) {
+	if inForeground() {
 		t.Skip("on a terminal, the command shares this test's process group")
 	}
 	for i := range 200 {
 		// The loop varies the signal's time over the first milliseconds.
-		script := fmt.Sprintf("trap 'exit 0' TERM; n=%d; while [ $((n -= 1)) -gt 0 ]; do :; done; kill 0", 5*i)
-		tree, err := StartWitnessed(exec.Command("sh", "-c", script), false, time.Time{})
+		script := fmt.Sprintf("trap 'exit 0' TERM QUIT; n=%d; while [ $((n -= 1)) -gt 0 ]; do :; done; kill -%s 0",
+			5*i, []string{"TERM", "QUIT"}[i%2])
+		tree, err := new(Relay).Start(exec.Command("sh", "-c", script), false, true, time.Time{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -139,7 +140,7 @@ func TestACommandDoesNotStartAfterASignalThatItMissed(t *testing.T) {
 	cmd := exec.Command("echo", slices.Repeat([]string{strings.Repeat("x", 1000)}, 1000)...)
 	var output, message bytes.Buffer
 	cmd.Stdout = &output
-	guard, conn, err := startGuard(cmd)
+	guard, conn, err := startGuard(cmd, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

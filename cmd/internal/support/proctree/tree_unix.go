@@ -27,24 +27,21 @@ type Tree struct {
 // Start runs the program of cmd, with its arguments, environment and standard streams. On a
 // terminal, it shares this process's group. See [Tree.SetDeadline] for the deadline.
 func Start(cmd *exec.Cmd, onTerminal bool, deadline time.Time) (*Tree, error) {
-	return startTree(cmd, onTerminal, false, deadline)
+	return (*Relay)(nil).Start(cmd, onTerminal, false, deadline)
 }
 
-// StartWitnessed is like Start, but also reports [Exit.Signalled]. That costs an idle process, which has
-// the command's process group, and this process's name and arguments.
-func StartWitnessed(cmd *exec.Cmd, onTerminal bool, deadline time.Time) (*Tree, error) {
-	return startTree(cmd, onTerminal, true, deadline)
-}
-
-func startTree(cmd *exec.Cmd, onTerminal, witnessed bool, deadline time.Time) (*Tree, error) {
+// Start is like the function Start, for a process that catches SIGHUP with r. If witnessed is set, it
+// also reports [Exit.Signalled]. That costs an idle process, which has the command's process group,
+// and this process's name and arguments.
+func (r *Relay) Start(cmd *exec.Cmd, onTerminal, witnessed bool, deadline time.Time) (*Tree, error) {
 	if cmd.Err != nil {
 		return nil, cmd.Err
 	}
 	// A command whose input is a pipe may still ask for a password at /dev/tty. Other systems than
 	// Linux need the separate process group to find the descendants.
-	onTerminal = onTerminal || runtime.GOOS == "linux" && inForeground(os.Getpid())
-	restoreTerminal := saveTerminal()
-	guard, conn, err := startGuard(cmd)
+	terminal := SaveTerminal()
+	onTerminal = onTerminal || (runtime.GOOS == "linux" && terminal.held)
+	guard, conn, err := startGuard(cmd, r)
 	if err != nil {
 		return nil, fmt.Errorf("cannot start the guard process: %w", err)
 	}
@@ -67,16 +64,17 @@ func startTree(cmd *exec.Cmd, onTerminal, witnessed bool, deadline time.Time) (*
 		if reported := (Exit{}); reports.Decode(&reported) == nil {
 			exit = reported
 		}
-		restoreTerminal(exit)
+		terminal.Restore(0, exit)
 		flushSignals()
 		t.exited <- exit
-		_ = guard.Wait() // the guard's own status says nothing about the command
+		_ = guard.Wait()          // the guard's own status says nothing about the command
+		terminal.Restore(0, exit) // a descendant may have held it until now
 	}()
 	return t, nil
 }
 
 // startGuard starts a guard with the environment and streams of cmd, and connects to it.
-func startGuard(cmd *exec.Cmd) (guard *exec.Cmd, conn *os.File, err error) {
+func startGuard(cmd *exec.Cmd, r *Relay) (guard *exec.Cmd, conn *os.File, err error) {
 	self := "/proc/self/exe" // stays valid when an upgrade replaces the file
 	if _, err := os.Stat(self); err != nil {
 		self = os.Args[0]
@@ -93,45 +91,14 @@ func startGuard(cmd *exec.Cmd) (guard *exec.Cmd, conn *os.File, err error) {
 	guard = exec.Command(self, strconv.Itoa(ends[1]))
 	guard.Args[0], guard.Env, guard.WaitDelay = guardName, cmd.Env, pipeWait
 	guard.Stdin, guard.Stdout, guard.Stderr = cmd.Stdin, cmd.Stdout, cmd.Stderr
-	if err = guard.Start(); err != nil {
+	r.Spawn(func() { err = guard.Start() })
+	if err != nil {
 		conn.Close()
 	}
 	return guard, conn, err
 }
 
-// inForeground reports whether a process receives Ctrl-C from this process's terminal.
-func inForeground(pid int) (is bool) {
-	withTerminal(func(fd int) {
-		foreground, err := unix.IoctlGetInt(fd, unix.TIOCGPGRP)
-		group, _ := syscall.Getpgid(pid) // -1 if it has exited
-		is = err == nil && group == foreground
-	})
-	return is
-}
-
-// saveTerminal records the terminal's settings. Like a shell, the returned function restores them if
-// the command was killed, perhaps at a password prompt. It ignores settings without echo, which
-// belong to another program, such as a pager.
-func saveTerminal() (restore func(Exit)) {
-	var saved *unix.Termios
-	withTerminal(func(fd int) { saved, _ = unix.IoctlGetTermios(fd, getTermios) })
-	return func(e Exit) {
-		// A background process would be suspended for the change.
-		if e.Signal != 0 && saved != nil && saved.Lflag&unix.ECHO != 0 && inForeground(os.Getpid()) {
-			withTerminal(func(fd int) { _ = unix.IoctlSetTermios(fd, setTermios, saved) })
-		}
-	}
-}
-
-// withTerminal calls use with this process's terminal, if it has one.
-func withTerminal(use func(fd int)) {
-	if tty, err := os.Open("/dev/tty"); err == nil {
-		defer tty.Close()
-		use(int(tty.Fd()))
-	}
-}
-
-// flushSignals waits until package signal has relayed a pending SIGINT or SIGTERM. Terminals and
+// flushSignals waits until package signal has relayed the pending signals. Terminals and
 // service managers signal the owner and the command together, and the owner must know of that
 // before it judges the command's exit. Pending signals are delivered in numerical order.
 func flushSignals() {
@@ -144,9 +111,12 @@ func flushSignals() {
 }
 
 // Signal sends s to all processes of the tree. SIGKILL is repeated until none is left. SIGINT is
-// not sent to processes that have received Ctrl-C already. SIGHUP goes only to the command, because a
-// daemon's children would die of it.
+// not sent to processes that have received Ctrl-C already.
 func (t *Tree) Signal(s syscall.Signal) { t.send(order{Signal: s}) }
+
+// Forward passes s on as [Job.Forward] does, unless the command has received it together with this
+// process, as from Ctrl-\.
+func (t *Tree) Forward(s syscall.Signal) { t.send(order{Forward: s}) }
 
 // SetDeadline sets the time at which the tree is killed, even if this process is suspended then.
 // The zero time means never.

@@ -29,10 +29,15 @@ func Start(cmd *exec.Cmd, _ bool, _ time.Time) (*Tree, error) {
 	return t, nil
 }
 
-// StartWitnessed is the same as Start, because the console signals every command.
-func StartWitnessed(cmd *exec.Cmd, onTerminal bool, deadline time.Time) (*Tree, error) {
+// Start is the same as the function Start, because the console signals every command.
+func (*Relay) Start(cmd *exec.Cmd, onTerminal, _ bool, deadline time.Time) (*Tree, error) {
 	return Start(cmd, onTerminal, deadline)
 }
+
+func reloadSignals() []os.Signal { return []os.Signal{syscall.SIGHUP} }
+
+// Forward does nothing on Windows.
+func (*Tree) Forward(syscall.Signal) {}
 
 // Signal kills the command, unless s is SIGINT, which the console has already sent.
 func (t *Tree) Signal(s syscall.Signal) {

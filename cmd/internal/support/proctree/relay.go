@@ -1,0 +1,79 @@
+package proctree
+
+import (
+	"os"
+	"os/signal"
+	"slices"
+	"syscall"
+	"time"
+)
+
+// ReactionTime is how long after a forwarded signal the command's exit is attributed to it.
+const ReactionTime = time.Second
+
+// A Relay receives the signals of a process that runs a command.
+type Relay struct {
+	// C delivers the signals in order.
+	C <-chan os.Signal
+	// Nohup is set if this process was started with SIGHUP ignored. C still delivers that signal,
+	// because a user may send it to ask for a reload.
+	Nohup bool
+
+	in   chan os.Signal
+	done chan struct{}
+}
+
+// NewRelay catches SIGHUP, SIGUSR1, SIGUSR2 and the given signals, until Stop is called. Forwarding
+// can be slow, so a signal is dropped if the same one is still waiting, as in the kernel, unless
+// counts is set and returns true for it.
+func NewRelay(counts func(os.Signal) bool, signals ...os.Signal) *Relay {
+	r := &Relay{Nohup: signal.Ignored(syscall.SIGHUP), in: make(chan os.Signal, 16), done: make(chan struct{})}
+	signal.Notify(r.in, slices.Concat(reloadSignals(), signals)...)
+	r.C = coalesce(r.in, counts, r.done)
+	return r
+}
+
+// Stop restores the handling of the signals.
+func (r *Relay) Stop() {
+	signal.Stop(r.in)
+	close(r.done)
+}
+
+// Spawn calls start, which starts a process. Under nohup, that process inherits that SIGHUP is
+// ignored, which it would not while the signal is caught. The relay may be nil.
+func (r *Relay) Spawn(start func()) {
+	if r != nil && r.Nohup {
+		signal.Ignore(syscall.SIGHUP)
+		defer signal.Notify(r.in, syscall.SIGHUP)
+	}
+	start()
+}
+
+// coalesce queues the signals from in until done is closed. See NewRelay for counts.
+func coalesce(in <-chan os.Signal, counts func(os.Signal) bool, done <-chan struct{}) <-chan os.Signal {
+	out := make(chan os.Signal)
+	go func() {
+		var waiting []os.Signal
+		for {
+			var (
+				receiver chan<- os.Signal
+				first    os.Signal
+			)
+			if len(waiting) > 0 {
+				receiver, first = out, waiting[0]
+			}
+
+			select {
+			case s := <-in:
+				if !slices.Contains(waiting, s) || (counts != nil && counts(s)) {
+					waiting = append(waiting, s)
+				}
+			case receiver <- first:
+				waiting = waiting[1:]
+			case <-done:
+				return
+			}
+		}
+	}()
+	return out
+}

@@ -64,6 +64,8 @@ type CheckConfig struct {
 	TLS       *registry.CheckTLS `yaml:"tls"`
 	// StoreBody is documented in registry.CheckOptions. In a file, "hide_body: false" sets it.
 	StoreBody bool `yaml:"-" json:",omitempty"`
+	// NoRedirects is documented in registry.CheckOptions. In a file, "redirects: false" sets it.
+	NoRedirects bool `yaml:"-" json:",omitempty"`
 
 	// Registrant is the user who defined the check. The default is the service's registrant.
 	Registrant string `yaml:"-" json:",omitempty"`
@@ -143,7 +145,7 @@ func validateCheck(ch registry.Check) error {
 func (c *CheckConfig) options() *registry.CheckOptions {
 	o := registry.CheckOptions{
 		Method: strings.ToUpper(c.Method), Send: c.Send, Redirects: c.Redirects, TLS: c.TLS,
-		HideBody: c.HideBody, StoreBody: c.StoreBody && c.HTTP != "",
+		HideBody: c.HideBody, StoreBody: c.StoreBody && c.HTTP != "", NoRedirects: c.NoRedirects && c.HTTP != "",
 	}
 	if c.Headers != nil {
 		o.Headers = *c.Headers

@@ -76,16 +76,16 @@ func (s *ServiceConfig) UnmarshalYAML(read func(any) error) error {
 	return err
 }
 
-// UnmarshalYAML decodes a check, and sets c.StoreBody if hide_body is explicitly false.
+// UnmarshalYAML decodes a check, and records whether hide_body and redirects are explicitly false.
 func (c *CheckConfig) UnmarshalYAML(read func(any) error) error {
 	type plain CheckConfig
 	if err := read((*plain)(c)); err != nil {
 		return err
 	}
 
-	again := plain{HideBody: true} // stays true if the field is omitted
+	again := plain{HideBody: true, Redirects: true} // an omitted field stays true
 	err := read(&again)
-	c.StoreBody = !again.HideBody
+	c.StoreBody, c.NoRedirects = !again.HideBody, !again.Redirects
 	return err
 }
 

@@ -18,8 +18,6 @@ import (
 	"github.com/musterhq/muster/internal/registry"
 )
 
-const maxRedirects = 10
-
 func (a *attempt) http(ctx context.Context) Result {
 	o := a.Options
 	// Each probe opens a new connection, because a reused one would hide that the service has
@@ -60,21 +58,6 @@ func (a *attempt) http(ctx context.Context) Result {
 	return a.evaluate(ctx, resp)
 }
 
-func (a *attempt) checkRedirect(next *http.Request, via []*http.Request) error {
-	if a.Options.Headers["Referer"] == "" {
-		next.Header.Del("Referer") // the Referer would leak the previous URL's query string
-	}
-	switch first := via[0].URL; {
-	case !a.Options.Redirects:
-		return http.ErrUseLastResponse
-	case len(via) > maxRedirects:
-		return fmt.Errorf("more than %d redirects", maxRedirects)
-	case a.Confined && (next.URL.Host != first.Host || next.URL.Scheme != first.Scheme):
-		return fmt.Errorf("redirected to %s, but this check may only reach %s", next.URL.Host, first.Host)
-	}
-	return nil
-}
-
 func (a *attempt) evaluate(ctx context.Context, resp *http.Response) Result {
 	limit := int64(MaxOutput)
 	if a.Options.Body != "" {
@@ -88,7 +71,7 @@ func (a *attempt) evaluate(ctx context.Context, resp *http.Response) Result {
 		return failed(errors.New(a.withBody(out+", truncated: "+summary, quoted)))
 	}
 	if to := resp.Header.Get("Location"); to != "" && code[0] == '3' {
-		out += " to " + a.conceal(redact.URL(to), resp.Request.URL) + " (redirects are not followed)"
+		out += " to " + a.conceal(redact.URL(to), resp.Request.URL) + " (not followed)"
 	}
 	status, want := registry.StatusCritical, a.Options.Status
 	expected := len(want) == 0 && code[0] == '2' || slices.Contains(want, code) || slices.Contains(want, code[:1]+"xx")

@@ -69,6 +69,44 @@ func TestHTTPCheckOptions(t *testing.T) {
 	}
 }
 
+func TestAnHTTPCheckFollowsRedirectsWithinItsServer(t *testing.T) {
+	mux := http.NewServeMux()
+	mux.HandleFunc("/{$}", echoRequest)
+	mux.Handle("/loop", http.RedirectHandler("/loop", http.StatusFound))
+	web := httptest.NewServer(mux)
+	defer web.Close()
+	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		t.Error("the other server was reached")
+	}))
+	defer other.Close()
+
+	named := options{Headers: map[string]string{"Host": "localhost"}, Body: "^GET localhost "}
+	for _, c := range []struct {
+		to      string
+		options options
+		want    string
+	}{
+		{"/", options{}, "PASSING 200"},
+		{web.URL, options{Status: []string{"200"}}, "PASSING 200"},
+		{"/absent", options{}, "CRITICAL 404"},
+		{"/loop", options{}, "CRITICAL more than 10 redirects"},
+		{other.URL, options{}, "CRITICAL not followed"},
+		{"/?to=" + other.URL, options{}, "CRITICAL not followed"},
+		{"/absent", options{Status: []string{"200", "302"}}, "PASSING 302"},
+		{"/", options{Status: []string{"301"}}, "CRITICAL 302"},
+		{"/", options{NoRedirects: true}, "CRITICAL 302"},
+		{web.URL, named, "PASSING 200"},
+		{"http://LOCALHOST:80/", named, "PASSING 200"},
+	} {
+		expectProbe(t, registry.CheckHTTP, web.URL+"?to="+c.to, c.options, c.want)
+	}
+
+	disabled := registry.Check{Kind: registry.CheckHTTP, Target: web.URL + "?to=/", Consul: true}
+	if r := new(Prober).Probe(t.Context(), disabled); r.Status.Serving() {
+		t.Errorf("with Consul's disable_redirects: %+v", r)
+	}
+}
+
 func TestAConfinedCheckStaysAtItsAddress(t *testing.T) {
 	web := httptest.NewServer(http.HandlerFunc(echoRequest))
 	defer web.Close()

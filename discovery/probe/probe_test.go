@@ -62,7 +62,7 @@ func TestHTTPAnswersBecomeStatuses(t *testing.T) {
 		var code int
 		_, _ = fmt.Sscanf(r.URL.Path, "/%d", &code)
 		if code == 302 {
-			w.Header().Set("Location", "/200")
+			w.Header().Set("Location", "https://"+r.Host)
 		}
 		w.WriteHeader(code)
 		_, _ = w.Write([]byte(strings.Repeat("é", 4000)))

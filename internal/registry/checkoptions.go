@@ -16,8 +16,10 @@ type CheckOptions struct {
 	Headers map[string]string
 	// Send is the body of an http check's request, or the datagram of a udp check.
 	Send string
-	// Redirects makes an http check follow up to ten redirects.
-	Redirects bool
+	// By default, an http check follows up to ten redirects within its host and port, unless Status
+	// has a 3xx code. Redirects makes it follow them anywhere, and NoRedirects nowhere.
+	Redirects   bool
+	NoRedirects bool `json:",omitempty"`
 	// Status lists the codes with which an http check passes, such as "200" or "3xx". The default
 	// is 2xx.
 	Status []string

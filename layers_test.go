@@ -244,7 +244,10 @@ var layers = []rule{
 		"cmd/internal/cli/link", "sdk discovery discovery/link cmd/internal/agent",
 		"the command only configures and runs links",
 	},
-	{"cmd/internal/cli/registrar", "discovery registrar cmd/internal/agent", "the command runs a part of the agent"},
+	{
+		"cmd/internal/cli/registrar", "discovery discovery/probe registrar cmd/internal/agent",
+		"the command runs a part of the agent",
+	},
 	{
 		"cmd/internal/cli", "core/server cmd/internal/agent cmd/internal/bench cmd/internal/demo cmd/internal/cli/...",
 		"the root command assembles the others",

@@ -76,8 +76,14 @@ func (a *agent) earlierRecord(ctx context.Context, ref registry.Ref) (rec regist
 	return rec, rec.Lease != 0 && rec.Lease != a.lease && rec.Instance.Owner == a.owner && rec.Instance.Epoch <= a.epoch, nil
 }
 
+// sameAddresses reports whether two records have the same endpoints. Naming a port does not move it.
 func sameAddresses(x, y *registry.Instance) bool {
-	return x.Addr == y.Addr && endpoints(x) == endpoints(y)
+	return x.Addr == y.Addr && slices.EqualFunc(x.Endpoints, y.Endpoints, func(a, b registry.Endpoint) bool {
+		if a.Name == "" || b.Name == "" {
+			a.Name = b.Name
+		}
+		return a.String() == b.String()
+	})
 }
 
 // removeEarlier removes the records that failed, drained or forbidden instances still have under

@@ -245,3 +245,15 @@ func TestUndrainRestoresAnAdoptedInstanceWithoutAReport(t *testing.T) {
 		eventually(t, s.fake, shown("web CRITICAL"), time.Hour)
 	})
 }
+
+func TestNamingAPortDoesNotMoveAnInstance(t *testing.T) {
+	at := func(name string, port uint32) *registry.Instance {
+		return &registry.Instance{Endpoints: []registry.Endpoint{{Name: name, Addr: "192.0.2.1", Port: port}}}
+	}
+	if !sameAddresses(at("", 80), at("http", 80)) {
+		t.Error("a port that got a name counts as another address")
+	}
+	if sameAddresses(at("", 80), at("http", 81)) || sameAddresses(at("admin", 80), at("http", 80)) {
+		t.Error("another port counts as the same address")
+	}
+}

@@ -24,6 +24,7 @@ func (r *Runner) poll(ctx context.Context, run *activeCheck) {
 	defer timer.Stop()
 	watch := &listenerWatch{hints: make(chan bool, 1)}
 	defer r.listeners.forget(watch)
+	var changed <-chan struct{}
 	for {
 		decisive := false // the result counts even if the probe is an extra one
 		select {
@@ -34,6 +35,8 @@ func (r *Runner) poll(ctx context.Context, run *activeCheck) {
 			if decisive = c.Kind == registry.CheckContainer; !decisive && run.serving() {
 				continue
 			}
+			run.backoff = confirmGap
+		case <-changed:
 			run.backoff = confirmGap
 		case listening := <-watch.hints:
 			if !run.wantsProbe(listening) {
@@ -47,6 +50,7 @@ func (r *Runner) poll(ctx context.Context, run *activeCheck) {
 		if ctx.Err() != nil {
 			return // the check was stopped, so the result is meaningless
 		}
+		changed = res.Changed
 		if !extra {
 			run.wrongAnswers.extend(wrongAnswer, time.Now())
 		}
@@ -102,6 +106,7 @@ func (r *Runner) probe(ctx context.Context, run *activeCheck) (res Result, dial 
 	if d := e.dial.Load(); d != nil && !res.Undecided {
 		dial = *d
 	}
+	dial.refused = dial.refused || res.Refused
 	return res, dial, e.wrongAnswer.Load()
 }
 

@@ -36,6 +36,12 @@ type Result struct {
 	// Drained means that all targets of an alias check are drained. That is no failure, so Status is
 	// passing, but the check's instance is drained too.
 	Drained bool
+	// Refused means that nothing listens at the check's address. It is for a Config.Probe that finds
+	// that out without a Prober.
+	Refused bool
+	// Changed, if set, receives a value when another probe would have a different result. That causes
+	// an extra probe.
+	Changed <-chan struct{}
 }
 
 // DrainedTarget returns the result of an alias check whose targets are all drained.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cmd/internal/support/daemonid"
+	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/files/textfile"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
@@ -34,6 +35,7 @@ type registrarPart struct {
 	clash clashDetector
 	// beforeRegistering is set in `muster registrar`; see OpenRegistrar.
 	beforeRegistering func(apiURL string, r *registrar.Registrar) error
+	probe             func(context.Context, registry.Check) probe.Result // may be nil
 }
 
 func (p *registrarPart) declare(s *schema) {
@@ -107,6 +109,9 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 		p.cfg.Store.Endpoints = a.access().Endpoints // the route to a member determines the host's address
 	}
 	options := a.registrarOptions
+	if p.probe != nil {
+		options.Probe = p.probe
+	}
 	options.MayFollow, options.NoEarlyDetection = a.mayFollow, !a.cfg.EarlyDetection
 	// Resume an earlier drain only if there is a data directory. Without one there is no control
 	// socket through which to cancel the drain.
@@ -251,6 +256,8 @@ type RegistrarConfig struct {
 	AnyEndpoints   bool
 	MetricsListen  string // empty if no metrics are served
 	EarlyDetection bool
+	// Probe is [registrar.Options.Probe].
+	Probe func(context.Context, registry.Check) probe.Result
 }
 
 // OpenRegistrar starts the agent with only the registrar, alias checks, presence and metrics. It is
@@ -261,7 +268,7 @@ func OpenRegistrar(
 	ctx context.Context, cfg RegistrarConfig, log *slog.Logger,
 	before func(apiURL string, r *registrar.Registrar) error,
 ) (r *registrar.Registrar, stop func() error, err error) {
-	p := &registrarPart{beforeRegistering: before}
+	p := &registrarPart{beforeRegistering: before, probe: cfg.Probe}
 	metrics := new(metricsPart)
 	c := newConfig(metrics, p, new(aliasPart), new(presencePart))
 	metrics.listen, c.EarlyDetection = cfg.MetricsListen, cfg.EarlyDetection

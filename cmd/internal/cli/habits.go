@@ -47,7 +47,7 @@ const consulCommand = "this is a Consul command; the Muster equivalent is "
 var habits = []struct{ phrases, advice string }{
 	{
 		"sidecar, run, register, service register, service add, service create, agent register",
-		"try 'muster registrar run --name NAME --port PORT --check tcp [-- COMMAND]', " +
+		"try 'muster registrar run --name NAME --port PORT [-- COMMAND]', " +
 			"or 'muster agent' for all services of a host",
 	},
 	{"status, health, info, cluster-health, cluster status, cluster health, cluster info", "try 'muster ctl doctor'"},

@@ -72,9 +72,16 @@ func (s *secureSite) recordRollout() {
 // minimum.
 func (s *secureSite) recordDrainedSidecar(cl *clientv3.Client) *process {
 	sidecar := s.start("", "registrar run --endpoints="+plainMember+" --data-dir=sidecar --name=shop --id=b "+
-		"--addr=127.0.0.1 --port=8080 -- sleep 600")
+		"--addr=127.0.0.1 --port=8080 --check=tcp:"+plainMember+" -- sleep 600")
 	registerAt(s.T, "", &Member{Member: cluster.Member{Client: plainMember}}, "shop", "10.0.0.9", "1h")
-	eventually(s.T, "the sidecar is registered", func() bool { return get(s.T, cl, sidecarKey).Count > 0 })
+	eventually(s.T, "the sidecar is healthy", func() bool {
+		kvs := get(s.T, cl, sidecarKey).Kvs
+		if len(kvs) == 0 {
+			return false
+		}
+		in, err := registry.DecodeInstance(registry.Ref{NS: "default", Svc: "shop", ID: "b"}, kvs[0].Value)
+		return err == nil && in.State == registry.StateUp
+	})
 
 	s.run(plainCtl + "service set shop --min-healthy=2")
 	s.run(plainCtl + "service drain shop/a")

@@ -107,6 +107,15 @@ func (w watcher) await(t *testing.T, want string, within time.Duration) time.Dur
 	}
 }
 
+// passes reports whether the service's instance on h1 is healthy.
+func (w watcher) passes(service string) bool {
+	i := w.Snapshot().Instance("default", service, "h1-"+service)
+	return i != nil && i.Status == registry.StatusPassing
+}
+
+// nominal is the flag for a command that does not listen on its port.
+const nominal = "--check=exec:true"
+
 func webArgs(s *server, extra ...string) []string {
 	return append([]string{"run", "--name", "web", "--port", "http=8080", "--node", "h1", "--ttl", "3s", "--endpoints", s.client}, extra...)
 }
@@ -114,7 +123,7 @@ func webArgs(s *server, extra ...string) []string {
 func TestFromRegistrationToTheCatalogAndBack(t *testing.T) {
 	s := startServer(t)
 	w := watch(t, s)
-	p := launch(t, "registrar", webArgs(s, "--tag", "v2", "--drain-delay", "200ms", "--", "sleep", "1000")...)
+	p := launch(t, "registrar", webArgs(s, "--tag", "v2", "--drain-delay=200ms", nominal, "--", "sleep", "1000")...)
 	w.await(t, "h1-web=PASSING", waitTimeout)
 	in := w.Snapshot().Instance("default", "web", "h1-web").Instance
 	if in.Endpoints[0].Addr != "127.0.0.1" || in.Tags[0] != "v2" || in.Owner != "h1" {
@@ -143,7 +152,7 @@ func TestACommandWithAShortDrainGetsATTLHint(t *testing.T) {
 		"--drain-delay=6s -- sleep 1000":    0,
 		"--drain-delay=2s":                  0,
 	} {
-		p := launch(t, "registrar", webArgs(s, strings.Fields(flags)...)...)
+		p := launch(t, "registrar", webArgs(s, strings.Fields(nominal+" "+flags)...)...)
 		w.await(t, "h1-web=PASSING", waitTimeout)
 		if got := w.Snapshot().Instance("default", "web", "h1-web").Instance.DNSTTLHint; got != want {
 			t.Errorf("%s: the hint is %d, want %d", flags, got, want)
@@ -160,7 +169,8 @@ func TestACommandWithAShortDrainGetsATTLHint(t *testing.T) {
 func TestACommandThatEndsIsDeregisteredAtOnce(t *testing.T) {
 	s := startServer(t)
 	w := watch(t, s)
-	p := launch(t, "registrar", webArgs(s, "--drain-delay", "1m", "--", "sh", "-c", "trap 'exit 5' USR1; echo up; while :; do sleep 0.05; done")...)
+	p := launch(t, "registrar", webArgs(s, nominal, "--drain-delay", "1m", "--", "sh", "-c",
+		"trap 'exit 5' USR1; echo up; while :; do sleep 0.05; done")...)
 	p.await(t, "up")
 	w.await(t, "h1-web=PASSING", waitTimeout)
 	p.signal(t, syscall.SIGUSR1)
@@ -176,9 +186,9 @@ func TestOnlyACrashedCommandLeavesItsServiceVanished(t *testing.T) {
 	// The crash comes last, so that the leader has judged the other exits when it records the crash.
 	for _, c := range []struct{ service, end string }{{"clean", "exit 0"}, {"stopped", "kill -TERM $$"}, {"crashed", "exit 1"}} {
 		script := "trap '" + c.end + "' USR1; echo up; while :; do sleep 0.05; done"
-		p := launch(t, "registrar", webArgs(s, "--name", c.service, "--", "sh", "-c", script)...)
+		p := launch(t, "registrar", webArgs(s, nominal, "--name", c.service, "--", "sh", "-c", script)...)
 		p.await(t, "up")
-		for timeout := time.After(waitTimeout); w.Snapshot().Service("default", c.service) == nil; {
+		for timeout := time.After(waitTimeout); !w.passes(c.service); {
 			select {
 			case <-w.Updates():
 			case <-timeout:

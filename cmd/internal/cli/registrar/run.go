@@ -3,13 +3,13 @@ package registrar
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/cmd/internal/support/help"
-	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/process/config"
 	"github.com/musterhq/muster/internal/registry"
@@ -63,17 +63,30 @@ The registrar can run as PID 1 of a container. A systemd unit needs KillMode=mix
 The command reports readiness, feeds the watchdog and gets the unit's sockets. With Type=notify or WatchdogSec,
 the unit therefore also needs NotifyAccess=all.
 
-Checks: http:/path requests the path on the port named http (or the only port), and http://host:port/path requests that
-URL. tcp connects to the only port, tcp:NAME to a named port, and tcp:host:port to that address. With ttl:10s, the command
-must send PUT $MUSTER_REGISTRAR_URL/v1/pass/ttl (or warn, or fail) at least every 10 seconds. A service with checks is
-listed as STARTING and gets no traffic until all of them have passed. Without one, it gets traffic at once.
-A failing response's body goes only to the registrar's log. To store it in the registry, define the service in the file
-of 'muster registrar --config' instead, and give its check 'hide_body: false'.`,
+The service is STARTING and gets no traffic until all of its checks have passed. A command without a check gets
+traffic once its TCP port listens, or it listens on another, or after 60s, and loses it when the port closes.
+If the port is only nominal, specify --check exec:true.
+
+In these checks, PORT is a port's name or host:port, and may be omitted for the only port:
+
+  http:/path, https:/path   request the path on the port named after the scheme, or on the only port
+  http://host:port/path     request that URL
+  tcp:PORT, tls:PORT        connect, or also complete a TLS handshake
+  udp:PORT                  send a datagram
+  grpc:PORT[/SERVICE]       call the standard health service; grpcs uses TLS
+  exec:COMMAND              run a command, which passes with 0 and warns with 1
+  alias:SERVICE             follow another service's health
+  ttl:10s                   expect PUT $MUSTER_REGISTRAR_URL/v1/pass/ttl (or warn, or fail) that often
+  {FIELD: VALUE, …}         define the check as in a file, with any of its fields
+
+A lone unnamed port is named http if a plain HTTP check requests it.`,
 		Example: `  muster registrar run --name web --port http=8080 \
     --check http:/healthz -- ./web --listen :8080
   muster registrar run --name db --port 5432 --check tcp --tag primary \
     --meta team=x -- postgres
   muster registrar run --name www --port 80 -- nginx -g 'daemon off;'
+  muster registrar run --name cart --port 9090 \
+    --check '{grpc: grpc, tls: {ca: ca.pem}}' -- ./cart
   muster registrar run --name job --port metrics=9100 --check ttl:30s -- ./job
   muster registrar run --name printer --addr 10.0.0.9 --port 9100`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -94,8 +107,10 @@ of 'muster registrar --config' instead, and give its check 'hide_body: false'.`,
 			if err != nil {
 				return config.Usage(err)
 			}
+			var ports *portCheck
 			if len(args) > 0 { // without a command, the registrar does not decide when the service stops
 				cfg.Services[0].DNSTTLHint = dnsTTLHint(f.delay)
+				ports = f.addPortCheck(&cfg.Services[0])
 			}
 			if err := store.apply(&cfg); err != nil {
 				return err
@@ -107,6 +122,10 @@ of 'muster registrar --config' instead, and give its check 'hide_body: false'.`,
 				return config.Usage(err)
 			}
 			store.agent.Config = cfg
+			if ports != nil {
+				store.agent.Probe = ports.probe
+				defer ports.start(cmd.Context())()
+			}
 			return serve(cmd.Context(), service{cfg: store.agent, command: args, stop: stop, logger: logger})
 		},
 	}
@@ -127,7 +146,8 @@ of 'muster registrar --config' instead, and give its check 'hide_body: false'.`,
 	fs.Uint32Var(&f.weight, "weight", 0, "load-balancing weight (default 100)")
 	fs.Uint32Var(&f.priority, "priority", 0,
 		"priority; a higher value makes a standby, which gets traffic only when the others cannot (default 10)")
-	fs.StringArrayVar(&f.checks, "check", nil, "health check: http:/path, tcp or ttl:10s; may be repeated")
+	fs.StringArrayVar(&f.checks, "check", nil,
+		"health check, such as http:/path, tcp, grpc or exec:COMMAND; may be repeated")
 	fs.DurationVar(&f.interval, "check-interval", 0, "time between health checks (default 10s)")
 	fs.DurationVar(&f.checkTimeout, "check-timeout", 0, "timeout of one health check (default 5s, at most the interval)")
 	fs.IntVar(&f.rise, "rise", 0, "consecutive successful checks needed to mark the service healthy (default 2; the first result applies immediately)")
@@ -159,6 +179,7 @@ func (f *runFlags) config() (lib.Config, error) {
 	s := lib.ServiceConfig{
 		Name: f.name, NS: f.ns, ID: f.id, Version: f.version, Addr: f.addr, Tags: f.tags, Weight: f.weight, Priority: f.priority, Zero: f.zero,
 		Ports: map[string]lib.Port{}, Meta: map[string]string{},
+		Trust: lib.TrustRoot, // whoever sets the flags can also choose the command
 	}
 	if f.name == "" || len(f.ports) == 0 && !f.worker {
 		return lib.Config{}, fmt.Errorf("no service to register: specify --name and --port, such as --name web --port http=8080")
@@ -198,15 +219,12 @@ func (f *runFlags) config() (lib.Config, error) {
 		}
 		s.Meta[k] = v
 	}
-	ttlCheck := false
-	for _, c := range f.checks {
-		ch, err := f.parseCheck(c)
-		if err != nil {
-			return lib.Config{}, err
-		}
-		ttlCheck = ttlCheck || ch.TTL != 0
-		s.Checks = append(s.Checks, ch)
+	var err error
+	if s.Checks, err = f.parseChecks(); err != nil {
+		return lib.Config{}, err
 	}
+	nameHTTPPort(&s)
+	ttlCheck := slices.ContainsFunc(s.Checks, func(c lib.CheckConfig) bool { return c.TTL != 0 })
 	cfg := lib.Config{
 		Node: lib.NodeConfig{Name: f.node}, Lease: lib.LeaseConfig{TTL: f.ttl, File: f.leaseFile},
 		Drain: lib.DrainConfig{Delay: &f.delay, Timeout: f.timeout}, API: lib.APIConfig{Unix: f.apiUnix, HTTP: f.apiHTTP},
@@ -216,34 +234,6 @@ func (f *runFlags) config() (lib.Config, error) {
 		cfg.API.HTTP = "127.0.0.1:0"
 	}
 	return cfg, nil
-}
-
-func (f *runFlags) parseCheck(s string) (lib.CheckConfig, error) {
-	kind, arg, _ := strings.Cut(s, ":")
-	c := lib.CheckConfig{Interval: f.interval, Timeout: f.checkTimeout, Rise: f.rise, Fall: f.fall}
-	switch kind = strings.ToLower(kind); kind {
-	case "http", "https":
-		c.HTTP = arg
-		if strings.HasPrefix(arg, "//") {
-			c.HTTP = s
-		} else if !strings.HasPrefix(arg, "/") || kind == "https" {
-			return c, fmt.Errorf("invalid --check %s: use the form http:/path, or a full URL", s)
-		}
-	case "tcp":
-		c.TCP = arg
-		if arg == "" {
-			c.TCP = "tcp"
-		}
-	case "ttl":
-		ttl, err := parse.Duration(arg)
-		if err != nil {
-			return c, fmt.Errorf("invalid --check %s: use the form ttl:10s", s)
-		}
-		c = lib.CheckConfig{TTL: ttl, Rise: f.rise, Fall: f.fall}
-	default:
-		return c, fmt.Errorf("invalid --check %s: use the form http:/path, tcp or ttl:10s; other types of check require a configuration file", s)
-	}
-	return c, nil
 }
 
 // childEnv returns the environment of the wrapped command.

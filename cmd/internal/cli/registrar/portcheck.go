@@ -1,0 +1,255 @@
+package registrar
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/cmd/internal/support/procinfo"
+	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/base/chanutil"
+	"github.com/musterhq/muster/internal/process/sockets"
+	"github.com/musterhq/muster/internal/registry"
+	lib "github.com/musterhq/muster/registrar"
+)
+
+const (
+	// listenWait is how long a command that listens nowhere gets no traffic. Its port may be nominal,
+	// or translated in a way that the socket table does not show.
+	listenWait = time.Minute
+	// The socket table is read every portPoll. While a port is awaited, the gaps grow to that from a
+	// tenth of it.
+	portPoll = time.Second
+)
+
+// A portRule decides from a command's listeners whether it gets traffic. It does no I/O.
+type portRule struct {
+	ports    []uint16        // the registered TCP ports
+	awaited  []uint16        // those that must listen before the command gets traffic
+	listened map[uint16]bool // those that have listened
+	deadline time.Time       // the end of listenWait
+}
+
+// judge returns the result for the ports that listen now. These are the registered ports that
+// accept connections, and the command's other ports.
+func (r *portRule) judge(open []uint16, now time.Time) probe.Result {
+	// Another port may stand for a translated one, but it may also be a temporary one of a command
+	// whose port is nominal. So when it closes, the wait begins anew.
+	other := slices.IndexFunc(open, func(p uint16) bool { return !slices.Contains(r.ports, p) })
+	if r.deadline.IsZero() || other >= 0 {
+		r.deadline = now.Add(listenWait)
+	}
+	for _, p := range r.ports {
+		r.listened[p] = r.listened[p] || slices.Contains(open, p)
+	}
+
+	result := func(status registry.Status, format string, arg any) probe.Result {
+		return probe.Result{Status: status, Output: fmt.Sprintf(format, arg), Refused: !status.Serving()}
+	}
+	closed := slices.IndexFunc(r.ports, func(p uint16) bool { return r.listened[p] && !slices.Contains(open, p) })
+	missing := slices.IndexFunc(r.awaited, func(p uint16) bool { return !r.listened[p] })
+	switch {
+	case closed >= 0:
+		return result(registry.StatusCritical, "port %d has closed", r.ports[closed])
+	case missing < 0:
+		return result(registry.StatusPassing, "port %d listens", r.awaited[0])
+	case other >= 0:
+		return result(registry.StatusPassing, "the command listens on port %d", open[other])
+	case now.Before(r.deadline):
+		return result(registry.StatusCritical,
+			"nothing listens on port %d yet; if it is nominal, add --check exec:true", r.awaited[missing])
+	}
+	return result(registry.StatusPassing, "nothing listens on port %d, so it is taken as nominal", r.awaited[missing])
+}
+
+// A portCheck is the check of a command that has TCP ports and no other check. To the registrar it
+// is a tcp check, with the same thresholds and early detection. But it reads the socket table
+// instead of connecting, because a port may be translated, and a server may notice a connection.
+type portCheck struct {
+	target  string           // names any TCP port, so that the registrar tells probe the address
+	earlier []sockets.Socket // the listeners from before the command's start
+	changed chan struct{}    // see probe.Result.Changed
+
+	mu struct {
+		sync.Mutex
+		rule    portRule
+		host    string           // the registered address; empty until the first probe
+		isLocal bool             // host is an address of this network namespace, or a name
+		held    []sockets.Socket // the command's listeners, as last searched for
+		last    probe.Result
+	}
+}
+
+// addPortCheck gives a command's service a portCheck if it has no other check. It may return nil.
+func (f *runFlags) addPortCheck(s *lib.ServiceConfig) *portCheck {
+	if len(s.Checks) > 0 {
+		return nil
+	}
+	c := newPortCheck(s.Ports)
+	if c != nil {
+		s.Checks = []lib.CheckConfig{{ID: "port", TCP: c.target, Interval: f.interval, Rise: f.rise, Fall: f.fall}}
+	}
+	return c
+}
+
+// newPortCheck returns the check for the ports. It returns nil if none of them is a TCP port, or if
+// this system shows no sockets or no processes.
+func newPortCheck(ports map[string]lib.Port) *portCheck {
+	c := &portCheck{changed: make(chan struct{}, 1)}
+	rule := portRule{listened: map[uint16]bool{}}
+	for _, name := range slices.Sorted(maps.Keys(ports)) {
+		if ports[name].Proto != "tcp" {
+			continue
+		}
+		c.target = cmp.Or(name, "tcp")
+		rule.ports = append(rule.ports, uint16(ports[name].Number))
+		if e := (registry.Endpoint{Name: strings.ToLower(name)}); !e.IsAuxiliary() {
+			rule.awaited = append(rule.awaited, uint16(ports[name].Number))
+		}
+	}
+	if rule.awaited == nil {
+		rule.awaited = rule.ports
+	}
+
+	var err error
+	c.mu.rule = rule
+	c.earlier, err = sockets.Listeners()
+	if _, noProc := os.Stat("/proc/self/fd"); rule.ports == nil || cmp.Or(err, noProc) != nil {
+		return nil
+	}
+	return c
+}
+
+// probe runs the check.
+func (c *portCheck) probe(_ context.Context, check registry.Check) probe.Result {
+	host, _, _ := net.SplitHostPort(check.Target)
+	ip, err := netip.ParseAddr(host)
+	isLocal := err != nil || sockets.IsLocal(ip)
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.host, c.mu.isLocal = host, isLocal
+	res := c.lookLocked()
+	res.Changed = c.changed
+	return res
+}
+
+// start runs watch until the returned function is called.
+func (c *portCheck) start(ctx context.Context) (stop func()) {
+	var wg sync.WaitGroup
+	ctx, cancel := context.WithCancel(ctx)
+	wg.Go(func() { c.watch(ctx) })
+	return func() {
+		cancel()
+		wg.Wait()
+	}
+}
+
+// watch asks for a probe whenever the result changes, until ctx ends.
+func (c *portCheck) watch(ctx context.Context) {
+	for gap := portPoll / 10; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(gap):
+		}
+
+		c.mu.Lock()
+		before := c.mu.last.Status
+		switch {
+		case c.mu.host == "":
+		case c.lookLocked().Status != before:
+			gap = portPoll / 10
+			chanutil.Signal(c.changed)
+		case before.Serving():
+			gap = portPoll
+		default:
+			gap = min(gap+gap/16, portPoll)
+		}
+		c.mu.Unlock()
+	}
+}
+
+// lookLocked updates and returns the result. It searches the command's processes, which is costly,
+// only if the listeners that are known to be theirs do not suffice.
+func (c *portCheck) lookLocked() probe.Result {
+	table, err := sockets.Listeners()
+	if err != nil {
+		return probe.Result{Status: c.mu.last.Status, Undecided: true, Output: "socket table: " + err.Error()}
+	}
+
+	c.mu.held = slices.DeleteFunc(c.mu.held, func(s sockets.Socket) bool { return !slices.Contains(table, s) })
+	c.mu.last = c.mu.rule.judge(c.openLocked(table), time.Now())
+	if !c.mu.last.Status.Serving() {
+		c.mu.held = c.commandListeners(table)
+		c.mu.last = c.mu.rule.judge(c.openLocked(table), time.Now())
+	}
+	return c.mu.last
+}
+
+// openLocked returns the command's ports, and the registered ports on which something else listens
+// for it, such as a container engine. Another copy's listener at another address does not count.
+func (c *portCheck) openLocked(table []sockets.Socket) (open []uint16) {
+	for _, s := range c.mu.held {
+		open = append(open, s.Addr.Port())
+	}
+
+	registered, _ := netip.ParseAddr(c.mu.host)
+	for _, s := range table {
+		if !slices.Contains(c.mu.rule.ports, s.Addr.Port()) {
+			continue
+		}
+		// A remote address may be translated to this host, but hardly to an older listener.
+		ip, mayArrive := s.Addr.Addr(), c.mu.isLocal || !slices.Contains(c.earlier, s)
+		if ip == registered.WithZone("") || (ip.IsUnspecified() && mayArrive) {
+			open = append(open, s.Addr.Port())
+		}
+	}
+	return open
+}
+
+// commandListeners returns the listeners of the command's processes, in any network namespace. If
+// some cannot be inspected, as after a change of user, each new listener may be theirs.
+func (c *portCheck) commandListeners(table []sockets.Socket) (found []sockets.Socket) {
+	all, known := procinfo.List()
+	for _, p := range offspring(all, os.Getpid()) {
+		held, err := sockets.HeldBy(p.ID, slices.Concat(table, sockets.ForeignListeners(p.ID)))
+		found = append(found, held...)
+		known = known && (!errors.Is(err, fs.ErrPermission) || !p.Running())
+	}
+	if known {
+		return found
+	}
+
+	own, _ := sockets.HeldBy(sockets.Self, table) // for metrics and the API
+	for _, s := range table {
+		if !slices.Contains(c.earlier, s) && !slices.Contains(own, s) {
+			found = append(found, s)
+		}
+	}
+	return found
+}
+
+// offspring returns the descendants of a process, and the orphans in the groups that those lead.
+func offspring(all []procinfo.Process, root int) (found []procinfo.Process) {
+	isFound := map[int]bool{}
+	for before := -1; before < len(found); {
+		before = len(found)
+		for _, p := range all {
+			if !isFound[p.ID] && (p.Parent == root || isFound[p.Parent] || isFound[p.Group]) {
+				isFound[p.ID], found = true, append(found, p)
+			}
+		}
+	}
+	return found
+}

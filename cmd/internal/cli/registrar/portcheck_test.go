@@ -1,0 +1,48 @@
+package registrar
+
+import (
+	"testing"
+	"time"
+)
+
+func TestListenersDecideWhetherACommandGetsTraffic(t *testing.T) {
+	type step struct {
+		second int
+		open   []uint16
+		want   bool
+	}
+	for name, steps := range map[string][]step{
+		"its ports": {
+			{0, nil, false},
+			{1, []uint16{9100}, false},
+			{2, []uint16{80, 9100}, false},
+			{3, []uint16{80, 81, 9100}, true},
+			{4, []uint16{81, 9100, 7}, false},
+			{999, []uint16{81, 9100}, false},
+			{1000, []uint16{80, 81, 9100}, true},
+		},
+		"no metrics": {{0, []uint16{80, 81}, true}},
+		"nominal":    {{0, nil, false}, {59, nil, false}, {60, nil, true}, {61, []uint16{80}, true}, {62, nil, false}},
+		"translated": {{0, nil, false}, {1, []uint16{7}, true}, {500, []uint16{7}, true}, {501, nil, false}},
+		"temporary":  {{0, []uint16{7}, true}, {1, nil, false}, {60, nil, true}},
+	} {
+		rule := portRule{ports: []uint16{80, 81, 9100}, awaited: []uint16{80, 81}, listened: map[uint16]bool{}}
+		for _, s := range steps {
+			got := rule.judge(s.open, time.Unix(int64(s.second), 0))
+			if got.Status.Serving() != s.want || got.Refused == s.want {
+				t.Errorf("%s, at %d s: got %+v, want traffic: %t", name, s.second, got, s.want)
+			}
+		}
+	}
+}
+
+func TestOnlyAnUncheckedTCPPortGetsThePortCheck(t *testing.T) {
+	for _, f := range []runFlags{
+		{ports: []string{"80"}, checks: []string{"exec:true"}}, {ports: []string{"53/udp"}}, {worker: true},
+	} {
+		f.name = "web"
+		if cfg, err := f.config(); err != nil || f.addPortCheck(&cfg.Services[0]) != nil {
+			t.Errorf("%+v: got the port check, or %v", f, err)
+		}
+	}
+}

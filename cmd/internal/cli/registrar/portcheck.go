@@ -27,6 +27,9 @@ const (
 	// listenWait is how long a command that listens nowhere gets no traffic. Its port may be nominal,
 	// or translated in a way that the socket table does not show.
 	listenWait = time.Minute
+	// placeholderWait replaces listenWait once the command itself is sleep(1). It then starts nothing
+	// more, and probably only holds the registration.
+	placeholderWait = 20 * time.Second
 	// The socket table is read every portPoll. While a port is awaited, the gaps grow to that from a
 	// tenth of it.
 	portPoll = time.Second
@@ -37,7 +40,8 @@ type portRule struct {
 	ports    []uint16        // the registered TCP ports
 	awaited  []uint16        // those that must listen before the command gets traffic
 	listened map[uint16]bool // those that have listened
-	deadline time.Time       // the end of listenWait
+	since    time.Time       // when the wait for a listener began
+	sleeps   bool            // see placeholderWait
 }
 
 // judge returns the result for the ports that listen now. These are the registered ports that
@@ -46,8 +50,12 @@ func (r *portRule) judge(open []uint16, now time.Time) probe.Result {
 	// Another port may stand for a translated one, but it may also be a temporary one of a command
 	// whose port is nominal. So when it closes, the wait begins anew.
 	other := slices.IndexFunc(open, func(p uint16) bool { return !slices.Contains(r.ports, p) })
-	if r.deadline.IsZero() || other >= 0 {
-		r.deadline = now.Add(listenWait)
+	if r.since.IsZero() || other >= 0 {
+		r.since = now
+	}
+	wait := listenWait
+	if r.sleeps {
+		wait = placeholderWait
 	}
 	for _, p := range r.ports {
 		r.listened[p] = r.listened[p] || slices.Contains(open, p)
@@ -65,7 +73,7 @@ func (r *portRule) judge(open []uint16, now time.Time) probe.Result {
 		return result(registry.StatusPassing, "port %d listens", r.awaited[0])
 	case other >= 0:
 		return result(registry.StatusPassing, "the command listens on port %d", open[other])
-	case now.Before(r.deadline):
+	case now.Sub(r.since) < wait:
 		return result(registry.StatusCritical,
 			"nothing listens on port %d yet; if it is nominal, add --check exec:true", r.awaited[missing])
 	}
@@ -191,7 +199,9 @@ func (c *portCheck) lookLocked() probe.Result {
 	c.mu.held = slices.DeleteFunc(c.mu.held, func(s sockets.Socket) bool { return !slices.Contains(table, s) })
 	c.mu.last = c.mu.rule.judge(c.openLocked(table), time.Now())
 	if !c.mu.last.Status.Serving() {
-		c.mu.held = c.commandListeners(table)
+		all, known := procinfo.List()
+		processes := offspring(all, os.Getpid())
+		c.mu.held, c.mu.rule.sleeps = c.commandListeners(table, processes, known), isSleep(processes)
 		c.mu.last = c.mu.rule.judge(c.openLocked(table), time.Now())
 	}
 	return c.mu.last
@@ -220,9 +230,9 @@ func (c *portCheck) openLocked(table []sockets.Socket) (open []uint16) {
 
 // commandListeners returns the listeners of the command's processes, in any network namespace. If
 // some cannot be inspected, as after a change of user, each new listener may be theirs.
-func (c *portCheck) commandListeners(table []sockets.Socket) (found []sockets.Socket) {
-	all, known := procinfo.List()
-	for _, p := range offspring(all, os.Getpid()) {
+func (c *portCheck) commandListeners(table []sockets.Socket, of []procinfo.Process, known bool) []sockets.Socket {
+	var found []sockets.Socket
+	for _, p := range of {
 		held, err := sockets.HeldBy(p.ID, slices.Concat(table, sockets.ForeignListeners(p.ID)))
 		found = append(found, held...)
 		known = known && (!errors.Is(err, fs.ErrPermission) || !p.Running())
@@ -238,6 +248,12 @@ func (c *portCheck) commandListeners(table []sockets.Socket) (found []sockets.So
 		}
 	}
 	return found
+}
+
+// isSleep reports whether the command, which is the first of its processes, is sleep(1).
+func isSleep(processes []procinfo.Process) bool {
+	byID := func(a, b procinfo.Process) int { return cmp.Compare(a.ID, b.ID) }
+	return len(processes) > 0 && slices.MinFunc(processes, byID).Name == "sleep"
 }
 
 // offspring returns the descendants of a process, and the orphans in the groups that those lead.

@@ -3,6 +3,8 @@ package registrar
 import (
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/cmd/internal/support/procinfo"
 )
 
 func TestListenersDecideWhetherACommandGetsTraffic(t *testing.T) {
@@ -32,6 +34,20 @@ func TestListenersDecideWhetherACommandGetsTraffic(t *testing.T) {
 			if got.Status.Serving() != s.want || got.Refused == s.want {
 				t.Errorf("%s, at %d s: got %+v, want traffic: %t", name, s.second, got, s.want)
 			}
+		}
+	}
+}
+
+func TestACommandThatOnlySleepsIsListedSooner(t *testing.T) {
+	wrapper := []procinfo.Process{{ID: 10, Name: "sleep"}, {ID: 9, Name: "sh"}}
+	if isSleep(wrapper) || !isSleep(wrapper[:1]) || isSleep(nil) {
+		t.Error("a script that pauses must not count as sleep, and sleep itself must")
+	}
+
+	rule := portRule{ports: []uint16{80}, awaited: []uint16{80}, listened: map[uint16]bool{}, sleeps: true}
+	for _, second := range []int64{0, 19, 20} {
+		if got := rule.judge(nil, time.Unix(second, 0)); got.Status.Serving() != (second == 20) {
+			t.Errorf("at %d s: got %+v", second, got)
 		}
 	}
 }

@@ -55,6 +55,8 @@ echo "status $? "
 read line </dev/tty && echo "script read $line"
 `
 
+const quickSidecar = "registrar run --worker --drain-delay 0s --addr 127.0.0.1 --data-dir data --name "
+
 // A signalSetting is a way to start muster.
 type signalSetting struct {
 	name, line      string // %s is the command
@@ -75,7 +77,7 @@ func TestSignalsMeanTheSameEverywhere(t *testing.T) {
 	all := []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT}
 
 	for i, subject := range []signalSubject{
-		{"registrar run --worker --drain-delay 0s --addr 127.0.0.1 --data-dir data --name %s", "", 7},
+		{quickSidecar + "%s", "", 7},
 		{"ctl lock %s", "", 7},
 		{"ctl elect %s", "", 7},
 		{"ctl semaphore %s --permits 1", "", 7},
@@ -164,8 +166,8 @@ func TestSignalsWhileNoCommandRuns(t *testing.T) {
 	t.Parallel()
 	endpoint := cluster.Start(t, 1).Endpoints()[0]
 	plain, nohup := signalSetting{line: "%s"}, signalSetting{line: "nohup %s"}
+	const instances = "ctl get --prefix --keys-only /muster/v1/inst/"
 	const count = "ctl get --prefix --count-only -w fields "
-	const sidecar = "registrar run --worker --drain-delay 0s --addr 127.0.0.1 --data-dir data --name "
 
 	for _, c := range []struct {
 		in            signalSetting
@@ -174,8 +176,8 @@ func TestSignalsWhileNoCommandRuns(t *testing.T) {
 		stop          syscall.Signal
 		status        string
 	}{
-		{nohup, sidecar + "a", "", "ctl get --prefix --keys-only /muster/v1/inst/", "/a/", syscall.SIGQUIT, "0"},
-		{plain, sidecar + "b", "", "ctl get --prefix --keys-only /muster/v1/inst/", "/b/", syscall.SIGHUP, "0"},
+		{nohup, quickSidecar + "a", "", instances, "/a/", syscall.SIGQUIT, "0"},
+		{plain, quickSidecar + "b", "", instances, "/b/", syscall.SIGHUP, "0"},
 		{nohup, "ctl lock c", "", "ctl get --prefix --keys-only c/", "c/", syscall.SIGQUIT, "0"},
 		{plain, "ctl elect d me", "", "ctl get --prefix --keys-only d/", "d/", syscall.SIGHUP, "0"},
 		{plain, "ctl lock e", "-- true", count + "e/", `"Count" : 2`, syscall.SIGQUIT, "143"},
@@ -209,6 +211,40 @@ func TestSignalsWhileNoCommandRuns(t *testing.T) {
 				t.Errorf("exit code %s, want %s; left in the store: %t\n%s", got, c.status, present(), r.output)
 			}
 		})
+	}
+}
+
+func TestTheTerminalSurvivesAnyEndOfTheCommand(t *testing.T) {
+	t.Parallel()
+	endpoint := cluster.Start(t, 1).Endpoints()[0]
+	garbage := filepath.Join(t.TempDir(), "garbage")
+	shared.Do(t, program.WriteScript(garbage, "no program"))
+
+	for i, args := range []string{quickSidecar, "ctl lock "} {
+		for j, command := range []string{
+			`bash --norc -ic 'stty -echo; kill -9 $$'`, // a shell takes the terminal for its own group
+			garbage,
+		} {
+			r := &signalRun{t: t, endpoint: endpoint}
+			r.start(signalSetting{line: "%s", terminal: true, shell: true}, fmt.Sprint(args, "t", i, j), "-- "+command)
+			r.await(`status \d+ `)
+			r.press("echoed\n")
+			r.await(`echoed\s+script read echoed`)
+		}
+	}
+}
+
+func TestAWrapperThatExitsOnSIGQUITLeavesNoProgramWithoutTheLock(t *testing.T) {
+	t.Parallel()
+	r := &signalRun{t: t, endpoint: cluster.Start(t, 1).Endpoints()[0]}
+	const wrapper = `-- sh -c 'trap "exit 0" QUIT; sh -c "echo program \$\$.; exec sleep 60" & wait'`
+	r.start(signalSetting{line: "%s"}, "ctl lock wrapped", wrapper)
+	pid, _ := strconv.Atoi(r.await(`program (\d+)\.`)[1])
+
+	r.signal(syscall.SIGQUIT)
+	r.await("status 0 ")
+	if syscall.Kill(pid, 0) == nil {
+		t.Error("the program still runs")
 	}
 }
 

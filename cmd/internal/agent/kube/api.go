@@ -51,14 +51,27 @@ func newAPIClient(server, accountDir string) (*apiClient, error) {
 type statusError struct {
 	Code    int
 	Message string
-	Details struct{ RetryAfterSeconds int }
+	Details struct {
+		RetryAfterSeconds int
+		Causes            []statusCause
+	}
 }
+
+type statusCause struct{ Reason string }
 
 func (e *statusError) Error() string { return fmt.Sprintf("status %d: %s", e.Code, e.Message) }
 
 func hasStatus(err error, codes ...int) bool {
 	status, ok := errors.AsType[*statusError](err)
 	return ok && slices.Contains(codes, status.Code)
+}
+
+// isUnknownVersion reports whether the version of a watch is too old for the server, or too new, as
+// after a restore. A balancer's timeout has the same code as the latter, but no cause.
+func isUnknownVersion(err error) bool {
+	status, ok := errors.AsType[*statusError](err)
+	return ok && (status.Code == http.StatusGone ||
+		slices.Contains(status.Details.Causes, statusCause{"ResourceVersionTooLarge"}))
 }
 
 // retryAfter returns how long an overloaded server wants the client to wait, or 0 if err has another

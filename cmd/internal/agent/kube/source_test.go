@@ -37,6 +37,7 @@ func TestWatchResumesOrListsAgain(t *testing.T) {
 		{"2", `{"type": "ERROR", "object": {"status": "Failure", "code": 410}}`},
 		{"", `{"metadata": {"resourceVersion": "9"}, "items": [{"metadata": {"uid": "new"}}]}`},
 		{"9", `{"type": "DELE`},
+		{"9", `{"type": "ERROR", "object": {"status": "Failure", "code": 410}}`},
 		{"", `{}`},
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -31,8 +31,8 @@ func (s *Source) followPods(ctx context.Context) {
 			version, err = s.watch(ctx, version)
 		}
 
-		wait := retryAfter(err)
-		if err != nil && wait == 0 { // a list would only add to the load of a server that asks to wait
+		// Only a version that the server does not have needs a list, which is its costliest read.
+		if isUnknownVersion(err) {
 			version = ""
 		}
 		if time.Since(began) > requestTimeout {
@@ -44,7 +44,7 @@ func (s *Source) followPods(ctx context.Context) {
 			}
 			chanutil.Signal(s.changed)
 		}
-		retry.Sleep(ctx, wait)
+		retry.Sleep(ctx, retryAfter(err))
 	}
 }
 
@@ -107,7 +107,7 @@ func (s *Source) watch(ctx context.Context, version string) (string, error) {
 		} else if err != nil {
 			return version, err
 		}
-		version = p.Metadata.ResourceVersion
+		version = cmp.Or(p.Metadata.ResourceVersion, version)
 
 		s.mu.Lock()
 		switch kind {

@@ -55,8 +55,10 @@ func TestAnOverloadedServerIsLeftAlone(t *testing.T) {
 		{"huge delay", 1, 429, "999999999", "", maxRetryAfter, "1"},
 		{"event", 1, 200, "", bookmark + event, 7 * time.Second, "2"},
 		{"unavailable for a time", 1, 503, "3", "", 3 * time.Second, "1"},
-		{"unavailable", 1, 503, "", "", 0, ""},
-		{"version too new", 1, 504, "1", "", 0, ""},
+		{"unavailable", 1, 503, "", "", 0, "1"},
+		{"timeout of a balancer", 1, 504, "", "", 0, "1"},
+		{"broken connection", 1, 200, "", bookmark + `{"type": "MOD`, 0, "2"},
+		{"version too new", 1, 504, "1", `{"details": {"causes": [{"reason": "ResourceVersionTooLarge"}]}}`, 0, ""},
 		{"version too old", 1, 410, "", "", 0, ""},
 	} {
 		synctest.Test(t, func(t *testing.T) {

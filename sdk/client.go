@@ -49,8 +49,8 @@ type Config struct {
 	DialTimeout time.Duration
 	// Timeout limits a unary call whose context has no deadline. The default is 5 s.
 	Timeout time.Duration
-	// Logger receives log messages about reconnects and lost sessions. If it is nil, nothing is
-	// logged.
+	// Logger receives log messages about reconnects and lost sessions. If it is nil, the client
+	// logs only that calls have waited 3 s for the cluster, and why, to [slog.Default].
 	Logger *slog.Logger
 	// Dial, if set, opens connections, for example to an in-process server. addr is the endpoint
 	// without its scheme.

@@ -52,6 +52,7 @@ type failover struct {
 	leaderless atomic.Bool                                // "no leader" was reported since the last answer
 	redialer   redialer
 	dials      dialBudget
+	waiting    waiting
 
 	mu struct {
 		sync.Mutex
@@ -254,6 +255,7 @@ func (f *failover) pick(ctx context.Context) (*member, error) {
 		}
 		if m == nil || !m.ready() {
 			f.redialStalled()
+			f.noteWaiting()
 		}
 		if m != nil || err != nil {
 			return m, err

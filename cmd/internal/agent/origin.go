@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -112,7 +113,7 @@ func (d storedData) origin(store sdk.Config) binding.Origin {
 	}
 	return binding.Origin{Recognize: func(ctx context.Context, endpoint string) binding.Evidence {
 		cfg := store
-		cfg.Endpoints, cfg.AnyCluster, cfg.Logger = []string{endpoint}, true, nil
+		cfg.Endpoints, cfg.AnyCluster, cfg.Logger = []string{endpoint}, true, slog.New(slog.DiscardHandler)
 		client, err := sdk.Open(ctx, cfg)
 		if err != nil {
 			return binding.NoMatch

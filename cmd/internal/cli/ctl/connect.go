@@ -41,6 +41,7 @@ func (g *globals) config(ctx context.Context, v *invocation) (sdk.Config, error)
 		return cfg, wrapFailure(exitArgs, "", err)
 	}
 	cfg.Timeout, cfg.MaxMsgSize, cfg.Dial = g.commandTimeout, g.maxReceiveBytes, g.dialer(endpoints)
+	cfg.Logger = slog.New(slog.DiscardHandler) // commands report outages themselves
 	if g.debug {
 		cfg.Logger = slog.New(slog.NewTextHandler(v.err, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/internal/base/hostaddr"
+	"github.com/musterhq/muster/internal/protocol/relayed"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
@@ -77,7 +78,7 @@ func (r *resolver) resolve(spec string) (string, error) {
 	default:
 		ip, err := r.reach.Addr()
 		switch {
-		case errors.Is(err, sdk.ErrUnavailable):
+		case errors.Is(err, sdk.ErrUnavailable), relayed.Admission(err) != "":
 			return "", accessError{err}
 		case errors.Is(err, sdk.ErrUnauthenticated):
 			return "", accessError{fmt.Errorf("%w: this host needs an enrollment token or valid credentials", err)}

@@ -1,6 +1,7 @@
 package sdk
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/identity/binding"
+	"github.com/musterhq/muster/internal/protocol/relayed"
 )
 
 var (
@@ -121,7 +123,7 @@ func (e *Error) Error() string {
 	if e.Endpoint != "" && !strings.HasSuffix(e.Endpoint, ":0") {
 		b.WriteString(" on " + e.Endpoint)
 	}
-	b.WriteString(": " + e.Status.Message())
+	b.WriteString(": " + cmp.Or(relayed.Admission(e), e.Status.Message()))
 	if e.subject != "" {
 		b.WriteString(" (" + e.subject + ")")
 	}

@@ -2,6 +2,7 @@ package sdk
 
 import (
 	"cmp"
+	"fmt"
 	"log/slog"
 	"net/netip"
 	"strings"
@@ -72,7 +73,7 @@ func (f *failover) whyWaiting() string {
 	}
 	addr, err := netip.ParseAddrPort(strings.TrimPrefix(last.Endpoint, "http://"))
 	if err == nil && addr.Addr().IsLoopback() && strings.Contains(last.Status.Message(), "refused") {
-		return last.Error() + "; an agent serves this address only with the setting 'etcd-listen: " + addr.String() + "'"
+		return fmt.Sprintf("%v; an agent serves this address only with the setting 'etcd-listen: %v'", last, addr)
 	}
 	return f.withTLSRemedy(last)
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/pulse"
+	"github.com/musterhq/muster/internal/protocol/relayed"
 )
 
 // EventType distinguishes puts from deletes.
@@ -366,6 +367,9 @@ func cancelError(ctx context.Context, resp *pb.WatchResponse) error {
 		return &CompactedError{CompactRevision: rev}
 	}
 	reason := resp.GetCancelReason()
+	if _, admission, ok := strings.Cut(reason, rpctypes.ErrUserEmpty.Error()+": "); ok {
+		return newError(ctx, pb.Watch_Watch_FullMethodName, "", relayed.Unadmitted(admission))
+	}
 	// The member's reason for canceling the watch contains the same error message as a failed unary
 	// call would. The message sometimes has a gRPC prefix.
 	for _, known := range []error{

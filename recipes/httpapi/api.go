@@ -17,6 +17,7 @@ import (
 	holding "github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/internal/client/httpstatus"
 	"github.com/musterhq/muster/internal/limit/fairshare"
+	"github.com/musterhq/muster/internal/protocol/relayed"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/recipes/semaphore"
@@ -215,7 +216,8 @@ func explain(err error) error {
 	}
 	switch code := httpstatus.Of(err, statuses...); code {
 	case http.StatusUnauthorized:
-		return httpx.Errorf(code, "not authenticated: send a user's name and password, or a valid token")
+		return httpx.Errorf(code, "not authenticated: %s",
+			cmp.Or(relayed.Admission(err), "send a user's name and password, or a valid token"))
 	case http.StatusForbidden:
 		return httpx.Errorf(code, "permission denied: grant it with muster ctl role grant-permission ROLE readwrite NAME --prefix")
 	case http.StatusNotFound:

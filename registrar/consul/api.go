@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/client/httpstatus"
 	"github.com/musterhq/muster/internal/files/statefile"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/protocol/relayed"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
@@ -236,6 +237,8 @@ func describe(err error) (int, string) {
 		return e.Status, e.Error()
 	}
 	switch code := httpstatus.Of(err, statuses...); {
+	case relayed.Admission(err) != "":
+		return http.StatusForbidden, "ACL not found: " + relayed.Admission(err)
 	case code == http.StatusUnauthorized:
 		return http.StatusForbidden, "ACL not found: send NAME:PASSWORD of a Muster user as the token, or start the agent with --default-user; " +
 			"a host's local roles (muster ctl host-group) apply only to local requests without a token or a proxy"

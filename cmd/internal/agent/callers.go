@@ -9,10 +9,12 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/cmd/internal/agent/authcache"
 	"github.com/musterhq/muster/cmd/internal/support/connect"
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/protocol/relayed"
@@ -64,7 +66,8 @@ func (a *agent) openCallers(ctx context.Context, store sdk.Config) (err error) {
 		Usual: authcache.Question{Key: registry.Prefix}, Logger: a.log, Local: a.local(),
 	}, a.client, user)
 	store.Username, store.Password, store.PasswordFrom, store.Tokens = "", "", nil, a.callers
-	store.Internal.Dial = append(slices.Clone(store.Internal.Dial), relayed.DialOption())
+	store.Internal.Dial = append(slices.Clone(store.Internal.Dial), relayed.DialOption(),
+		grpc.WithChainUnaryInterceptor(a.callers.ExplainRefusals))
 	if a.callers.Client, err = sdk.Open(ctx, store); err != nil {
 		return err
 	}
@@ -78,9 +81,28 @@ func (a *agent) local() *authcache.Local {
 		return nil
 	}
 	return &authcache.Local{
-		Token: a.localToken, User: enroll.LocalUser(a.identity.Name()),
+		Token: a.localToken, User: enroll.LocalUser(a.identity.Name()), Admission: a.admission,
 		Granted: func() bool { return len(a.identity.Rights().LocalRoles) > 0 && a.revocation() == "" },
 		Hosts:   slices.DeleteFunc(slices.Clone(a.cfg.callers.hosts), func(name string) bool { return name == "*" }),
+	}
+}
+
+// admission says how to give the programs of an enrolled host a local role.
+func (a *agent) admission() string {
+	const (
+		cause = "programs on this host have no local role: "
+		role  = "create one with 'muster ctl role add ROLE --for app --prefix PREFIX --services SERVICE', "
+	)
+	switch group := a.identity.Rights().Group; {
+	case a.revocation() != "":
+		return ""
+	case group == "":
+		return cause + role + "put the host into a group with 'muster ctl host-group add GROUP' and " +
+			termescape.Command("muster ctl host-group join GROUP %s", termescape.ShellWord(a.identity.Name())) +
+			", and run 'muster ctl host-group grant GROUP --local-role ROLE --services SERVICE'"
+	default:
+		return cause + role + "and run " +
+			termescape.Command("muster ctl host-group grant %s --local-role ROLE --services SERVICE", group)
 	}
 }
 

@@ -80,7 +80,7 @@ type account struct {
 // at most once, before the etcd endpoint serves.
 func (c *Callers) OpenAccounts(cfg AccountsConfig) *Accounts {
 	c.accounts = &Accounts{
-		AccountsConfig: cfg, tracker: c.tracker, logins: c.logins, local: c.localToken, hasher: newHasher(),
+		AccountsConfig: cfg, tracker: c.tracker, logins: c.logins, local: c.LocalToken, hasher: newHasher(),
 		file: newFile(cfg.File, accountsFormat, c.cfg.Logger), byUser: map[string]account{},
 	}
 	c.accounts.load()

@@ -69,6 +69,8 @@ type Caller struct {
 
 	// localUser is set for the caller that stands for the host's programs; see local.go.
 	localUser string
+	// unadmitted is set for an anonymous caller that would get the local roles if there were any.
+	unadmitted bool
 
 	id      string                 // guarded by Cache.mu
 	key     digest                 // zero unless the client sent a password
@@ -190,8 +192,10 @@ func (c *Callers) Identify(q *http.Request) context.Context {
 	if credentials.Basic {
 		return c.WithToken(q.Context(), credentials.Name+":"+credentials.Password)
 	}
-	if credentials.Token == "" && c.fallback.Name == "" {
-		credentials.Token = c.LocalTokenFor(q)
+	if credentials.Token == "" && c.fallback.Name == "" && c.RequestQualifies(q) {
+		if credentials.Token = c.LocalToken(); credentials.Token == "" {
+			return context.WithValue(c.WithToken(q.Context(), ""), callerKey{}, c.newCaller(&Caller{unadmitted: true}))
+		}
 	}
 	return c.WithToken(q.Context(), credentials.Token)
 }

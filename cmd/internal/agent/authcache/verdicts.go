@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/internal/limit/fairshare"
+	"github.com/musterhq/muster/internal/protocol/relayed"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -230,6 +231,8 @@ func (c *Cache) Check(ctx context.Context, caller *Caller, q Question) error {
 		return ErrUnknown
 	case !epoch.Enabled:
 		return nil
+	case caller.unadmitted:
+		return fmt.Errorf("%w: %w", sdk.ErrUnauthenticated, relayed.Unadmitted(c.Admission()))
 	case caller.IsAnonymous():
 		return sdk.ErrUnauthenticated
 	}

@@ -47,6 +47,9 @@ var (
 type caller struct {
 	token string
 	local bool // token stands for the host's local roles
+	// admission is set for a caller that lacks only a local role. It says how to grant one.
+	admission  string
+	viaGateway bool // the call was a JSON request
 	// The certificate's common name; unverified and used only in an error message.
 	certificate string
 	needsLeader bool
@@ -72,10 +75,17 @@ func (p *Proxy) callerOf(ctx context.Context) (c caller) {
 	}
 	c.history = first(historyid.Key)
 	if client, ok := peer.FromContext(ctx); ok {
-		from, _ := client.Addr.(clientAddr)
+		from, direct := client.Addr.(clientAddr)
 		c.certificate, c.needsLogin = from.commonName, from.needsLogin || relaymark.NeedsLogin(ctx)
-		if c.token == "" && from.local {
-			c.token = p.cfg.Callers.LocalToken(func(name string) string { return first(strings.ToLower(name)) })
+		header := func(name string) string { return first(strings.ToLower(name)) }
+		if c.token == "" && from.local && p.cfg.Callers.Qualifies(header) {
+			if c.token = p.cfg.Callers.LocalToken(); c.token == "" {
+				c.admission = p.cfg.Callers.Admission()
+			}
+		}
+		c.viaGateway = !direct
+		if c.viaGateway && first(unadmittedKey) != "" {
+			c.admission = p.cfg.Callers.Admission()
 		}
 	}
 	c.local = p.cfg.Callers.IsLocal(c.token)
@@ -122,6 +132,8 @@ func (c caller) translateError(err error) error {
 	case c.certificate != "":
 		return status.Errorf(codes.Unauthenticated,
 			"muster: client certificate %q cannot authenticate a user through a proxy: log in with a password, or connect to a member", c.certificate)
+	case c.viaGateway && c.admission != "": // clients of the JSON API show only the message
+		return status.Errorf(codes.InvalidArgument, "%v: %s", rpctypes.ErrUserEmpty, c.admission)
 	}
-	return rpctypes.ErrGRPCUserEmpty
+	return relaymark.Unadmitted(c.admission)
 }

@@ -178,6 +178,9 @@ func (s *watchStream) connect(ctx context.Context, w *watcher, start int64) (fir
 		return nil, errLogInAgain
 	case authcache.IsBadToken(first.CancelReason) && s.caller.isAnonymous():
 		first.CancelReason = s.caller.translateError(rpctypes.ErrGRPCInvalidAuthToken).Error()
+		if s.caller.admission != "" {
+			first.CancelReason += ": " + s.caller.admission
+		}
 	}
 	return first, nil
 }

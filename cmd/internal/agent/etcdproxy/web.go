@@ -36,6 +36,10 @@ type web struct {
 
 type clientKey struct{}
 
+// unadmittedKey is the metadata key with which the gateway marks a request that lacks only a local
+// role.
+const unadmittedKey = "muster-unadmitted"
+
 // monitoringPaths are the routes of [Proxy.Monitoring], which need no credentials.
 var monitoringPaths = []string{"/version", "/health", "/metrics"}
 
@@ -104,8 +108,13 @@ func (p *Proxy) identify(q *http.Request) context.Context {
 	if c := httpx.CredentialsOf(q); c.Basic && !strings.HasPrefix(q.URL.Path, inspectproxy.Path) {
 		q.Header.Set("Authorization", tokenFromLogin(p.authenticate(q.Context(), caller{}, &pb.AuthenticateRequest{Name: c.Name, Password: c.Password})))
 	}
-	if token := p.cfg.Callers.LocalTokenFor(q); token != "" && !hasTokenHeader(q) {
-		q.Header.Set("Authorization", token)
+	q.Header.Del("Grpc-Metadata-" + unadmittedKey)
+	if p.cfg.Callers.RequestQualifies(q) && !hasTokenHeader(q) {
+		if token := p.cfg.Callers.LocalToken(); token != "" {
+			q.Header.Set("Authorization", token)
+		} else {
+			q.Header.Set("Grpc-Metadata-"+unadmittedKey, "1")
+		}
 	}
 	token := httpx.CredentialsOf(q).Token
 	// Record the user, so that the request's memory is charged to that user's budget account.

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/signin"
+	"github.com/musterhq/muster/internal/protocol/relayed"
 	"github.com/musterhq/muster/recipes/semaphore"
 	"github.com/musterhq/muster/sdk"
 )
@@ -207,7 +209,7 @@ func advice(err error, g *globals) string {
 		{sdk.ErrFutureRevision, "the store has not reached that revision; 'endpoint status -w fields' shows the current revision"},
 		{sdk.ErrKeyNotFound, "--ignore-value and --ignore-lease require an existing key; create the key first, without these flags"},
 		{sdk.ErrPermissionDenied, "the user lacks permission for these keys; grant the permission through a role, or use another --user"},
-		{sdk.ErrUnauthenticated, adviceLogin},
+		{sdk.ErrUnauthenticated, cmp.Or(relayed.Admission(err), adviceLogin)},
 		{sdk.ErrQuotaExceeded, ""}, // the error message already includes the remedy
 		{sdk.ErrNoSpace, adviceNoSpace},
 		{sdk.ErrTooManyRequests, throttledAdvice(err)},

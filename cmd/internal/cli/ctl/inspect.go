@@ -207,7 +207,9 @@ func (in *inspector) getFrom(ctx context.Context, endpoint, path string, answer 
 	case refusal.Kind == "" || r.StatusCode >= http.StatusInternalServerError:
 		return refusal
 	case r.StatusCode == http.StatusUnauthorized && strings.Contains(r.Header.Get("Via"), "muster-agent"):
-		return &failure{code: exitError, text: refusal.Text, hint: "specify --user with the correct password; a client certificate does not authenticate a user through an agent"}
+		return &failure{code: exitError, text: refusal.Text, hint: "specify --user with the correct password, " +
+			"or admit the host's programs with 'muster ctl host-group grant GROUP --local-role ROLE'; " +
+			"a client certificate does not authenticate a user through an agent"}
 	case refusal.Kind == refusedCertificate:
 		return certificateFailure(refusal)
 	case r.StatusCode == http.StatusUnauthorized:

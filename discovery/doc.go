@@ -1,14 +1,10 @@
 // Package discovery registers a Go program as an instance of a service.
 //
-//	a, err := discovery.Announce(ctx, client, discovery.Instance{
-//		Svc: "web", Endpoints: []discovery.Endpoint{{Name: "http", Port: 8080}},
-//	})
-//	if err != nil {
-//		return err
-//	}
-//	defer a.Close(ctx)
+//	return discovery.Serve(ctx, client, discovery.Instance{Svc: "web"}, listener, &http.Server{Handler: mux})
 //
-// [Announce] keeps an [Instance] registered until Close, also through outages of the cluster.
+// [Serve] runs an HTTP or gRPC server, registers it, and stops it without losing a request.
+//
+// For other programs, [Announce] keeps an [Instance] registered until Close, also through outages.
 // [AnnounceLeader] does so while the program leads an election. The [Announcement] reports the
 // instance's health, and drains it before the program stops.
 //

@@ -4,32 +4,29 @@ import (
 	"context"
 	"fmt"
 	"log"
-	"time"
+	"net"
+	"net/http"
+	"os/signal"
+	"syscall"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/sdk"
 )
 
-func ExampleAnnounce() {
-	ctx := context.Background()
+func ExampleServe() {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
 	c, err := sdk.Open(ctx, sdk.Config{Endpoints: []string{"127.0.0.1:2379"}})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer c.Close()
-	a, err := discovery.Announce(ctx, c, discovery.Instance{
-		Svc: "web", Tags: []string{"v2"}, Endpoints: []discovery.Endpoint{{Name: "http", Port: 8080}},
-	})
+	l, err := net.Listen("tcp", ":8080")
 	if err != nil {
 		log.Fatal(err)
 	}
-	// … serve …
-	if err := a.Drain(ctx); err != nil {
-		log.Print(err)
-	}
-	time.Sleep(5 * time.Second) // cached DNS answers may still point here
-	if err := a.Close(ctx); err != nil {
-		log.Print(err)
+	if err := discovery.Serve(ctx, c, discovery.Instance{Svc: "web"}, l, &http.Server{}); err != nil {
+		log.Fatal(err)
 	}
 }
 

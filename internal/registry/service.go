@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 )
 
 // Service is the policy that an operator sets for a service. It is optional; the zero value selects
@@ -64,6 +65,16 @@ type Service struct {
 
 // DefaultDNSTTL is the TTL, in seconds, of DNS answers for a service without a DNSTTL.
 const DefaultDNSTTL = 5
+
+// DNSTTLHint returns the TTL, in seconds, with which cached answers expire before a drain of the
+// given length ends. It allows a second for the drain to reach the DNS servers. It returns 0 if the
+// default TTL is short enough.
+func DNSTTLHint(drain time.Duration) uint32 {
+	if drain >= (DefaultDNSTTL+1)*time.Second {
+		return 0
+	}
+	return uint32(max(drain/time.Second-1, 1))
+}
 
 // The values of Service.EmptyAnswer.
 const (

@@ -7,6 +7,7 @@
 // applications and the clients. A system sets up and operates Muster or Consul on a site, so that
 // each incident is written once. To add an incident, add it to the table named incidents.
 // The system named sidecars has no agents: its applications run under `muster registrar run`.
+// In the system named programs, they register themselves through the agents, with discovery.Serve.
 //
 // `make load-balancer` uses the same sites to test hosts that reach Muster through HAProxy.
 package incidents

@@ -24,6 +24,8 @@ const (
 	small      = "small"
 	containers = "containers"
 	generated  = "generated"
+
+	selfRegistered = "programs"
 )
 
 var headings = map[string]string{
@@ -33,6 +35,8 @@ var headings = map[string]string{
 	small:      "Small services",
 	containers: "Sidecars and agents",
 	generated:  "Generated",
+
+	selfRegistered: "Programs and agents",
 }
 
 // Nothing that fails is restarted or repaired, unless the incident says so.
@@ -59,15 +63,7 @@ var incidents = []incident{
 	// The goal is a loss of under 3 s.
 	{list: compared, name: "wrong-check", title: "A wrong check is deployed everywhere", happen: deployWrongCheck},
 
-	{list: lossless, name: "deployment", title: "A rolling deployment with drains", happen: func(s *site) {
-		for _, h := range s.hosts {
-			s.drain(h)
-			h.app.Kill()
-			time.Sleep(2 * time.Second)
-			s.startApp(h)
-			s.resume(h)
-		}
-	}},
+	{list: lossless, name: "deployment", title: "A rolling deployment with drains", happen: deployInTurn},
 	{list: lossless, name: "reboot", title: "A drained reboot", happen: func(s *site) {
 		h := s.hosts[0]
 		s.shutDown(h)
@@ -131,6 +127,23 @@ var incidents = []incident{
 		list: containers, name: "power-lost", title: "A host loses power",
 		happen: func(s *site) { s.powerOff(s.hosts[:1]) },
 	},
+
+	{
+		list: selfRegistered, name: "program-killed", title: "A program is killed",
+		happen: func(s *site) { s.hosts[0].app.Kill() },
+	},
+	{
+		list: selfRegistered, name: "program-host-lost", title: "A host loses power",
+		happen: func(s *site) { s.powerOff(s.hosts[:1]) },
+	},
+	{list: selfRegistered, name: "program-deployed", title: "A rolling deployment", happen: deployInTurn},
+	{
+		list: selfRegistered, name: "program-host-drained", title: "A host is drained and switched off",
+		happen: func(s *site) {
+			s.shutDown(s.hosts[0])
+			s.powerOff(s.hosts[:1])
+		},
+	},
 }
 
 // runsOn reports whether the incident can happen to the named system.
@@ -139,7 +152,20 @@ func (in incident) runsOn(system string) bool {
 }
 
 // measures reports whether the named system takes part in a list of incidents.
-func measures(system, list string) bool { return system != "sidecars" || list == containers }
+func measures(system, list string) bool {
+	only, limited := map[string]string{"sidecars": containers, "programs": selfRegistered}[system]
+	return !limited || list == only
+}
+
+func deployInTurn(s *site) {
+	for _, h := range s.hosts {
+		s.drain(h)
+		h.app.Kill()
+		time.Sleep(2 * time.Second)
+		s.startApp(h)
+		s.resume(h)
+	}
+}
 
 func deployWrongCheck(s *site) {
 	for _, h := range s.hosts {

@@ -21,7 +21,7 @@ import (
 
 var (
 	only         = flag.String("incidents", "", "run the incidents whose name or list matches this regular expression")
-	systemNames  = flag.String("systems", "muster,sidecars,consul,consul-cache", "comma-separated systems to measure")
+	systemNames  = flag.String("systems", "muster,sidecars,programs,consul,consul-cache", "the systems to measure")
 	runs         = flag.Int("runs", 5, "runs of each incident on each system")
 	seed         = flag.Uint64("seed", 0, "seed for generated incidents and for when incidents begin (default: random)")
 	atOnce       = flag.Int("at-once", 6, "number of networks that run at the same time")
@@ -38,6 +38,7 @@ var systems = map[string]struct {
 }{
 	"muster":       {func(s *site) system { return muster{s} }, []string{"DNS", "balancer", "nginx"}},
 	"sidecars":     {func(s *site) system { return sidecars{muster{s}} }, []string{"DNS", "balancer", "nginx"}},
+	"programs":     {newPrograms, []string{"DNS", "balancer", "nginx"}},
 	"consul":       {func(s *site) system { return consul{site: s} }, []string{"DNS", "nginx"}},
 	"consul-cache": {func(s *site) system { return consul{site: s, dnsCache: true} }, []string{"DNS", "nginx"}},
 }
@@ -46,8 +47,8 @@ var systems = map[string]struct {
 func TestMain(m *testing.M) {
 	flag.Parse()
 	switch flag.Arg(0) {
-	case "application":
-		fmt.Println(serveApplication())
+	case "application", "program":
+		fmt.Println(serveApplication(flag.Arg(0) == "program"))
 	case "client":
 		fmt.Println(runClient(flag.Arg(1), flag.Arg(2)))
 	default:
@@ -115,7 +116,7 @@ func planRuns(t *testing.T) (plan []*run) {
 		for _, in := range incidents {
 			for system := range strings.SplitSeq(*systemNames, ",") {
 				if _, ok := systems[system]; !ok {
-					t.Fatalf("unknown system %q: use muster, sidecars, consul or consul-cache", system)
+					t.Fatalf("unknown system %q: use muster, sidecars, programs, consul or consul-cache", system)
 				}
 				if slices.ContainsFunc([]string{in.name, in.list}, selected.MatchString) && in.runsOn(system) {
 					plan = append(plan, &run{incident: in, system: system, number: number})

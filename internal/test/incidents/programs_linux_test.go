@@ -9,8 +9,11 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"os/signal"
+	"syscall"
 	"time"
 
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/balance"
 	"github.com/musterhq/muster/sdk"
 )
@@ -21,15 +24,41 @@ const requestTimeout = 2 * time.Second
 // probedFile is the file in the home directory that an application rewrites at each health check.
 const probedFile = "probed"
 
-// serveApplication answers requests with the host's name.
-func serveApplication() error {
+func noteProbe(context.Context) error { return os.WriteFile(probedFile, nil, 0o600) }
+
+// serveApplication answers requests with the host's name. If it registers itself, SIGTERM stops it
+// gracefully.
+func serveApplication(registers bool) error {
 	name, err := os.Hostname()
 	if err != nil {
 		return err
 	}
 	http.HandleFunc("/{$}", func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, name) })
-	http.HandleFunc("/health", func(http.ResponseWriter, *http.Request) { os.WriteFile(probedFile, nil, 0o600) })
-	return http.ListenAndServe(":8080", nil)
+	http.HandleFunc("/health", func(_ http.ResponseWriter, r *http.Request) { noteProbe(r.Context()) })
+	l, err := net.Listen("tcp", ":8080")
+	if err != nil {
+		return err
+	}
+	if !registers {
+		return http.Serve(l, nil)
+	}
+
+	c, err := openClient()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer stop()
+	return discovery.Serve(ctx, c, discovery.Instance{Svc: "web"}, l, &http.Server{}, discovery.WithCheck(noteProbe))
+}
+
+func openClient() (*sdk.Client, error) {
+	cfg, err := sdk.ConfigFromEnv()
+	if err != nil {
+		return nil, err
+	}
+	return sdk.Open(context.Background(), cfg)
 }
 
 // A sender sends one request, and returns the name of the host that answered.
@@ -72,11 +101,7 @@ func newSender(client, name string) (sender, error) {
 	case "nginx":
 		return func(ctx context.Context) (string, error) { return get(ctx, http.DefaultTransport, "127.0.0.1") }, nil
 	case "balancer":
-		cfg, err := sdk.ConfigFromEnv()
-		if err != nil {
-			return nil, err
-		}
-		c, err := sdk.Open(context.Background(), cfg)
+		c, err := openClient()
 		if err != nil {
 			return nil, err
 		}

@@ -49,6 +49,8 @@ type site struct {
 	servers []*host
 	hosts   []*host // those that run the application
 	client  *host
+
+	application string // the argument with which the test binary acts as the application
 }
 
 // A host is a machine whose unit is a server, an agent or a container.
@@ -71,7 +73,7 @@ http { access_log off; include upstream.conf; server { listen 127.0.0.1:80; loca
 
 // newServers returns a site that has only its servers.
 func newServers(t *testing.T, network *cluster.Production, systemName string) *site {
-	s := &site{t: t, network: network}
+	s := &site{t: t, network: network, application: "application"}
 	s.system = systems[systemName].open(s)
 	for i := 1; i <= 3; i++ {
 		s.servers = append(s.servers, &host{Host: network.AddHost(fmt.Sprint("m", i), fmt.Sprint("10.0.0.", i))})
@@ -124,7 +126,7 @@ func (s *site) addHosts(n int) {
 
 // startApp starts a host's application, and waits until it answers.
 func (s *site) startApp(h *host) {
-	h.app = s.spawnSelf(h, "application")
+	h.app = s.spawnSelf(h, s.application)
 	h.Await(appIsUp)
 }
 

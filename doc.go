@@ -8,7 +8,7 @@
 //   - Keep one of many processes active: [github.com/musterhq/muster/recipes/election.Run]
 //   - Process the items of a work queue: [github.com/musterhq/muster/recipes/queue.Work]
 //   - Publish and subscribe: [github.com/musterhq/muster/recipes/topic.New]
-//   - Register this program as a service: [github.com/musterhq/muster/discovery.Announce]
+//   - Register this program as a service: [github.com/musterhq/muster/discovery.Serve]
 //   - Find a service's addresses: [github.com/musterhq/muster/discovery/balance.Lookup]
 //   - Test against a real cluster: [github.com/musterhq/muster/sdk/mustertest.Start]
 //

@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"os"
@@ -21,7 +22,7 @@ import (
 // order is that of the page.
 var programOutput = []string{
 	"config/limit = 100", "deployed at revision", "holding the lock", "leading with token",
-	"sending to: ann", "billing order 1041", "the rate is 10", "registered as", "serving as",
+	"sending to: ann", "billing order 1041", "the rate is 10", "is registered", "serving as",
 }
 
 // programsEnv passes the directory of the built programs to the process that has the fixture.
@@ -56,9 +57,10 @@ func buildPrograms(t *testing.T) string {
 	}
 	module, bin := t.TempDir(), t.TempDir()
 	files := map[string][]byte{"hello_test.go": blocks[len(blocks)-1][1]}
+	anyPort := []byte(`"127.0.0.1:0"`) // the programs also run outside a network namespace
 	for i := range programOutput {
 		files[fmt.Sprintf("program%d/main.go", i)] = blocks[0][1]
-		files[fmt.Sprintf("program%d/run.go", i)] = blocks[i+1][1]
+		files[fmt.Sprintf("program%d/run.go", i)] = bytes.ReplaceAll(blocks[i+1][1], []byte(`":8080"`), anyPort)
 	}
 	// With this repository's go.sum, the build needs only the module cache. `go mod tidy` then
 	// removes the entries that a reader's module would not have.

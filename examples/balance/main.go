@@ -57,35 +57,9 @@ func serve(ctx context.Context, c *sdk.Client, addr string) error {
 	if err != nil {
 		return err
 	}
-	at := l.Addr().(*net.TCPAddr)
-	s := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprint(w, at)
-	})}
-	ended := make(chan error, 1)
-	go func() { ended <- s.Serve(l) }()
-	self := discovery.Instance{
-		Svc: "hello", Endpoints: []discovery.Endpoint{{Name: "http", Addr: at.IP.String(), Port: uint32(at.Port)}},
-	}
-	a, err := discovery.Announce(ctx, c, self)
-	if err != nil {
-		return err
-	}
-	log.Printf("%s serves at %s", a.Ref(), at)
-	select {
-	case err = <-ended:
-	case <-ctx.Done():
-	}
-	// Deregister first, then finish the requests in flight.
-	stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
-	defer cancel()
-	if closeErr := a.Close(stopping); closeErr != nil {
-		log.Print(closeErr)
-	}
-	time.Sleep(100 * time.Millisecond)
-	if ctx.Err() == nil {
-		return err
-	}
-	return s.Shutdown(stopping)
+	hello := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, l.Addr()) })
+	srv := &http.Server{Handler: hello, ReadHeaderTimeout: time.Minute}
+	return discovery.Serve(ctx, c, discovery.Instance{Svc: "hello"}, l, srv)
 }
 
 // load sends requests until ctx ends, and periodically reports how many each server has answered.

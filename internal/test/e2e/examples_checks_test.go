@@ -148,7 +148,7 @@ func (r *exampleRig) balance() exampleCheck {
 	addr := freePort(r.t)
 	server := r.service("balance", "--serve", addr)
 	if r.balancer == nil {
-		r.await("the registration", func() bool { return strings.Contains(server.Log(), "serves at") }, server)
+		r.await("the registration", func() bool { return strings.Contains(server.Log(), "is registered") }, server)
 		r.balancer = r.service("balance")
 	}
 	failures := regexp.MustCompile(`.*, [1-9]\d* failed`)

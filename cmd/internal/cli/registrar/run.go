@@ -19,16 +19,6 @@ import (
 // runDrainDelay is short because container runtimes allow only ten seconds for the whole shutdown.
 const runDrainDelay = 2 * time.Second
 
-// dnsTTLHint returns the TTL, in seconds, with which cached answers expire before a drain of the given
-// length ends. It allows a second for the drain to reach the DNS servers. It returns 0 if the default
-// TTL of 5 s is short enough.
-func dnsTTLHint(drain time.Duration) uint32 {
-	if drain >= 6*time.Second {
-		return 0
-	}
-	return uint32(max(drain/time.Second-1, 1))
-}
-
 // runFlags describe one service.
 type runFlags struct {
 	name, ns, id, addr, node, version string
@@ -109,7 +99,7 @@ A lone unnamed port is named http if a plain HTTP check requests it.`,
 			}
 			var ports *portCheck
 			if len(args) > 0 { // without a command, the registrar does not decide when the service stops
-				cfg.Services[0].DNSTTLHint = dnsTTLHint(f.delay)
+				cfg.Services[0].DNSTTLHint = registry.DNSTTLHint(f.delay)
 				ports = f.addPortCheck(&cfg.Services[0])
 			}
 			if err := store.apply(&cfg); err != nil {

@@ -54,7 +54,8 @@ func serve(
 func (s *served) stop(t *testing.T) time.Duration {
 	began := time.Now()
 	s.cancel()
-	if <-s.done; s.err != nil {
+	<-s.done
+	if s.err != nil {
 		t.Errorf("Serve returned %v after its context had ended", s.err)
 	}
 	return time.Since(began)
@@ -154,7 +155,8 @@ func TestServeStartsAndStopsDuringAnOutage(t *testing.T) {
 		s.cancel()
 		time.Sleep(8 * time.Second)
 		r := must.Have(getFrom(l))(t)
-		if r.Body.Close(); !r.Close {
+		r.Body.Close()
+		if !r.Close {
 			t.Error("a response after the drain keeps its connection open")
 		}
 		if took := s.stop(t); took > 6*time.Second {
@@ -298,7 +300,8 @@ func TestServeReturnsFailuresAtOnce(t *testing.T) {
 		expectState(t, c, time.Second, "UP")
 		l.Close()
 		expectState(t, c, 100*time.Millisecond, "absent")
-		if <-s.done; s.err == nil {
+		<-s.done
+		if s.err == nil {
 			t.Error("Serve succeeded although its listener had failed")
 		}
 

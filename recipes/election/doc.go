@@ -32,6 +32,9 @@
 // A candidate that had to wait rewrites its key when it is elected. Observers that use etcd's
 // client may therefore report that leader twice, with the same key and value.
 //
+// In [Run], a candidate that announces itself with package discovery follows drains. While it is
+// drained, it is in the election only if it is alone there. Campaign ignores drains.
+//
 // # Guarantees
 //
 // At most one candidate leads in the store. A leader that is suspended for longer than its TTL may

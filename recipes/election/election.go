@@ -79,34 +79,40 @@ func prefix(name string) string {
 // withdrawal cannot reach the cluster within 5 s, it continues in the background, for at most ten
 // minutes after the session has ended.
 func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, error) {
-	h, err := e.campaign(ctx, waitqueue.Config{Session: e.session}, value)
+	h, err := e.campaign(ctx, waitqueue.Config{Session: e.session}, value, waitqueue.Enter)
 	if err != nil {
 		return nil, err
 	}
-	return &Leadership{h}, nil
+	return &Leadership{h, h.Context()}, nil
 }
 
 // campaign completes c with the election's settings, and waits until its key is first.
-func (e *Election) campaign(ctx context.Context, c waitqueue.Config, value []byte) (*waitqueue.Held, error) {
+func (e *Election) campaign(
+	ctx context.Context, c waitqueue.Config, value []byte,
+	enter func(context.Context, waitqueue.Config) (*waitqueue.Waiter, error),
+) (*waitqueue.Held, error) {
 	c.Prefix, c.Lane, c.Value, c.Shared = e.prefix, e.lane, value, e.shared
 	c.Strict, c.Park = true, true
-	p, err := waitqueue.Enter(ctx, c)
+	p, err := enter(ctx, c)
 	return errorSet.Hold(p, err, e.prefix, e.epoch)
 }
 
 // A Leadership is the result of a successful campaign.
-type Leadership struct{ held *waitqueue.Held }
+type Leadership struct {
+	held *waitqueue.Held
+	ctx  context.Context
+}
 
 // Context returns a context for the leader's work. The context ends when the leadership can no
 // longer be relied on. Its cause is then one of:
 //
-//   - ErrResigned, after Resign.
+//   - ErrResigned, after Resign, or when a drained leader yields in [Run].
 //   - ErrNotLeader, if the key is deleted.
 //   - sdk.ErrSessionLost, at the session's deadline, which comes before the lease expires.
 //
 // The context also ends if the client loses permission to read the key. That may go unnoticed until
 // the key next changes.
-func (l *Leadership) Context() context.Context { return l.held.Context() }
+func (l *Leadership) Context() context.Context { return l.ctx }
 
 // Token returns a fencing token that is greater than those of all earlier leaders.
 func (l *Leadership) Token() Token { return l.held.Token() }

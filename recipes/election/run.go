@@ -25,20 +25,42 @@ func WithTTL(ttl time.Duration) Option {
 // error (see [sdk.IsTransient]), [ErrNotLeader] or [sdk.ErrSessionLost]. Otherwise it resigns and
 // returns lead's result. It also resigns if lead panics.
 //
+// A leader that has called discovery.AnnounceLeader yields if its instance or node is drained and
+// another candidate waits. The context of lead then ends, and Run campaigns again whatever lead
+// returns. Until the drain ends, the candidate is elected only if there is no other.
+//
 // While campaigning, Run waits through outages. When ctx ends, it returns the context's error. It
 // returns at once on a permanent error, such as a wrong password or a missing permission.
 func Run(ctx context.Context, c *sdk.Client, name string, value []byte, lead func(context.Context, *Leadership) error, opts ...Option) error {
 	settings := configure(opts)
+	candidate := newCandidacy(ctx)
+	defer candidate.close()
+	if settings.hooks.Drains != nil {
+		drains, err := settings.hooks.Drains(ctx)
+		if err != nil {
+			return errorSet.Describe(prefix(name), err)
+		}
+		for _, read := range candidate.follow(0, drains) {
+			<-read
+		}
+	}
+
+	var yielded bool
 	task := waitqueue.Task{
 		Client: c, ErrorSet: errorSet, Name: prefix(name), TTL: settings.ttl, Hooks: settings.hooks,
 		Acquire: func(ctx context.Context, cfg waitqueue.Config) (*waitqueue.Held, error) {
-			return New(cfg.Session, name, opts...).campaign(ctx, cfg, value)
+			return New(cfg.Session, name, opts...).campaign(ctx, cfg, value, candidate.enter)
 		},
-		Work: func(ctx context.Context, h *waitqueue.Held) error { return lead(ctx, &Leadership{h}) },
+		Work: func(ctx context.Context, h *waitqueue.Held) (err error) {
+			yielded, err = candidate.lead(ctx, h, lead)
+			return err
+		},
 	}
 	for {
+		yielded = false
 		lost, err := task.Run(ctx)
-		if lost == nil && !sdk.IsTransient(err) && !errors.Is(err, ErrNotLeader) && !errors.Is(err, sdk.ErrSessionLost) {
+		ended := yielded || lost != nil
+		if !ended && !sdk.IsTransient(err) && !errors.Is(err, ErrNotLeader) && !errors.Is(err, sdk.ErrSessionLost) {
 			return err
 		}
 		if err := task.Backoff(ctx); err != nil {

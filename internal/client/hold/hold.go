@@ -29,6 +29,8 @@ type Hooks struct {
 	// Foreign is called before a recipe waits for a key of another name; see await.IsForeign. By
 	// default that is logged.
 	Foreign func(key string)
+	// Drains returns the drains that election.Run follows from the start.
+	Drains func(context.Context) ([]Drain, error)
 }
 
 // Run calls use with a new session, and closes the session afterwards, even if use panics. It

@@ -5,7 +5,8 @@
 // # Types
 //
 // A [Waiter] is one key in the queue. [Enter] waits until the key is first; [EnterIfEmpty] does not
-// wait. [Config] gives the session, prefix and value, and optionally which keys to wait for.
+// wait, and [EnterWhenEmpty] waits without a key.
+// [Config] gives the session, prefix and value, and optionally which keys to wait for.
 // Waiter.Rev, the key's create revision, is the basis of fencing tokens. [Held] is a waiter that
 // has finished waiting; recipes wrap it for their users. An [ErrorSet] holds a recipe's errors.
 //

@@ -51,7 +51,7 @@ var trees = []rule{
 		"helpers for the registry's readers are built on its records and catalog",
 	},
 	{
-		"discovery", "sdk recipes/lock client identity keyspace limit process protocol registry",
+		"discovery", "sdk recipes/lock recipes/election client identity keyspace limit process protocol registry",
 		"the registry is a client of the core",
 	},
 	{"dnsserver", "sdk discovery registry", "the DNS server only reads the registry"},
@@ -149,7 +149,7 @@ var layers = []rule{
 	{"recipes/internal/recipetest", "sdk sdk/mustertest internal/testutil/prereq", "only tests import it"},
 	{"recipes/rpc/... recipes/httpapi", "sdk recipes/...", "a remote caller can do no more than an SDK client"},
 	{"recipes/...", "sdk recipes/internal/...", "recipes need only the SDK"},
-	{"discovery", "sdk", "the registry needs only the SDK"},
+	{"discovery", "sdk recipes/election", "the registry needs only the SDK, and gives elections an option"},
 	{"discovery/httpapi", "sdk discovery discovery/catalog", "a remote caller can do no more than an SDK client"},
 	{"discovery/balance", "sdk sdk/cache discovery discovery/catalog", "a balancer chooses from the catalog"},
 	{"discovery/link", "sdk discovery recipes/lock", "a link is a client of two clusters"},

@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 	"slices"
-	"strconv"
 	"sync"
 	"syscall"
 	"time"
@@ -96,24 +94,21 @@ func Announce(ctx context.Context, c *sdk.Client, in Instance, opts ...sdk.Sessi
 
 // start completes the instance, registers it for the first time and keeps it registered.
 func (a *Announcement) start(ctx context.Context, in registry.Instance) error {
-	host, _ := os.Hostname() // empty on failure
 	in.Owner, in.Epoch, in.StartUnixMS = announcer, uint64(time.Now().UnixMicro()), time.Now().UnixMilli()
-	if in.ID == "" && len(in.Endpoints) > 0 {
-		in.ID = registry.HostLabel(host) + "-" + strconv.FormatUint(uint64(in.Endpoints[0].Port), 10)
-	}
-	if in.ID == "" && in.Worker {
-		in.ID = registry.HostLabel(host)
-	}
+	fillID(&in)
 	err := retryTransient(ctx, func(ctx context.Context) error { return fillAddrs(ctx, a.client, &in) })
 	if err != nil {
 		return fmt.Errorf("announce %s: endpoints: no address found: %w; set the address explicitly", in.Svc, err)
 	}
 	in.Normalize()
 	a.registry, a.ref, a.writeLock = registry.New(registry.Config{Store: a.store}), in.Ref(), make(chan struct{}, 1)
-	a.mu.reg.Instance = in
 	if err := in.Validate(registry.Naming{}); err != nil {
 		return fmt.Errorf("announce %s: %w", a.ref, err) // fail before a lease is granted
 	}
+	if err := fillNode(ctx, a.client, &in); err != nil {
+		return fmt.Errorf("announce %s: %w", a.ref, err)
+	}
+	a.mu.reg.Instance = in
 	a.ctx, a.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	context.AfterFunc(a.ctx, func() {
 		a.mu.Lock() // so that a registration in progress cannot undo this

@@ -46,6 +46,9 @@ type term struct {
 // election. Closing the announcement removes only the instance: the session and the leadership
 // continue. Once the leadership has ended, AnnounceLeader, Report and Drain return the error of
 // l.Verify.
+//
+// In election.Run, the leader yields to a waiting candidate when the instance or its node is drained.
+// See also [Candidate].
 func AnnounceLeader(ctx context.Context, l leadership, in Instance) (*Announcement, error) {
 	s := hold.Session(l.Context()) //nolint:contextcheck // only that context has the session
 	if s == nil {
@@ -70,6 +73,10 @@ func AnnounceLeader(ctx context.Context, l leadership, in Instance) (*Announceme
 	if err != nil {
 		return nil, err
 	}
+	a.mu.Lock()
+	node := a.mu.reg.Instance.Node
+	a.mu.Unlock()
+	hold.FollowDrains(l.Context(), drainsOf(a.client, a.ref, node)) //nolint:contextcheck // as above
 	return a, nil
 }
 

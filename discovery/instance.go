@@ -6,7 +6,8 @@ import "github.com/musterhq/muster/internal/registry"
 type Instance struct {
 	// ID, NS and Svc are the instance ID, namespace and service name. Each is one DNS label.
 	ID, NS, Svc string
-	// Node is the DNS label of the host that runs the instance.
+	// Node is the DNS label of the host that runs the instance. The default is the name of the agent
+	// that the client connects to, if that is on this host, and else the host name's first label.
 	Node string
 	// Version is the software's version, free text.
 	Version string

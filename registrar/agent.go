@@ -32,6 +32,9 @@ type agent struct {
 	// nodeAddr returns this host's address.
 	nodeAddr func() (string, error)
 
+	name      string // the configured node name
+	hostAgent hostAgent
+
 	copies *copyNames // safe for concurrent use
 
 	// stranded lists old leases that the agent has replaced but could not revoke. Their instances
@@ -195,7 +198,7 @@ func (a *agent) step(
 	if a.failures > 0 {
 		a.logger.Info("registration works again", "failures", a.failures)
 	}
-	a.failures, a.lastErr = 0, nil
+	a.failures, a.lastErr, a.hostAgent.settled = 0, nil, true
 	next = minTime(a.resyncAt, a.renewAt)
 	if !a.healthDue.IsZero() {
 		next = minTime(a.healthDue, next)
@@ -242,6 +245,9 @@ const maxRestarts = 3
 func (a *agent) runPass(
 	ctx context.Context, desired func() map[registry.Ref]desiredRecord, now func() time.Time,
 ) (err error) {
+	if err := a.findHostAgent(ctx); err != nil {
+		return err
+	}
 	if a.file.unverified != nil {
 		if err := a.reclaim(ctx, desired()); err != nil {
 			return err

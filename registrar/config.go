@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/client/localnode"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/sdk"
@@ -75,6 +76,8 @@ type NodeConfig struct {
 	Locality LocalityConfig `yaml:"locality"`
 	// TaggedAddrs is the default for each service's TaggedAddrs.
 	TaggedAddrs map[string]string `yaml:"tagged_addrs"`
+
+	isDefault bool // Normalize has filled in Name
 }
 
 // LocalityConfig describes the node's location.
@@ -169,7 +172,7 @@ func (c *Config) Normalize() error {
 		if err != nil {
 			return invalid("node.name: cannot determine the host name (%w): set node.name explicitly", err)
 		}
-		c.Node.Name = defaultNodeName(host, os.Getenv, os.ReadFile)
+		c.Node.Name, c.Node.isDefault = localnode.Default(host), true
 	}
 	c.Node.Name = strings.ToLower(c.Node.Name)
 	c.Node.Addr = trimBrackets(c.Node.Addr)

@@ -290,7 +290,10 @@ func (a *agent) leave(ctx context.Context, cause removal.Cause) error {
 // save writes the lease file. A failure is reported and retried later, and does not delay
 // registration.
 func (a *agent) save() {
-	m := leaseState{Version: leaseFileVersion, Epoch: a.epoch, Owner: a.owner, Host: a.file.host, Inode: a.file.inode, Draining: a.draining}
+	m := leaseState{
+		Version: leaseFileVersion, Epoch: a.epoch, Owner: a.name, Host: a.file.host,
+		Inode: a.file.inode, Draining: a.draining,
+	}
 	m.Copied, m.Stopped = a.file.copied, a.stopped
 	if a.lease != 0 && a.spare {
 		m.Spare = hex(a.lease)

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/removal"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/sdk"
 )
 
 // Options holds a Registrar's dependencies and optional settings. Only Store is required.
@@ -59,6 +60,9 @@ type Options struct {
 	// Key, if set, returns the host's key. When that changes, the registrar moves its instances to a
 	// new lease, because the cluster removes what a host's former key registered.
 	Key func() string
+	// Via, if set, is the client of Store. If it connects to an agent on this host, and the node's
+	// name was not specified, the instances get that agent's node. Their IDs stay the same.
+	Via *sdk.Client
 	// Rights signals a change of the host's rights, which the registrar then acts on at once.
 	Rights <-chan struct{}
 }
@@ -202,6 +206,10 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		draining: opts.ResumeDrain && mem.Draining, nodeAddr: r.nodeAddr, lapses: map[registry.Ref]time.Time{},
 		awaits: r.Awaits, keepLease: r.observe != nil, holders: map[registry.Ref]string{}, key: opts.Key,
 		copies: &copyNames{enabled: opts.AppendPorts, claimed: make(chan []registry.Ref, 1)},
+	}
+	r.agent.name = cfg.Node.Name
+	if opts.Via != nil && cfg.Node.isDefault {
+		r.agent.hostAgent.conn = opts.Via.Conn()
 	}
 	r.mu.draining = r.agent.draining
 	r.reports = openReportFile(file, opts.Logger, r.checksToSave, r.wakeAgent)

@@ -336,6 +336,9 @@ func (r *Registrar) desiredRecords(draining bool) map[registry.Ref]desiredRecord
 			t.start = h.start
 		}
 		w.instance.StartUnixMS, w.copyName = t.start, a.copies.target(defs[ref], defs)
+		if node := a.hostAgent.Node; node != "" {
+			w.instance.Node, w.instance.Owner = node, a.owner
+		}
 		a.typos.annotate(&w, draining)
 		out[ref] = w
 	}

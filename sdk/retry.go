@@ -124,7 +124,7 @@ func isRead(method string, args any) bool {
 		pb.Auth_AuthStatus_FullMethodName, pb.Auth_Authenticate_FullMethodName,
 		pb.Auth_UserGet_FullMethodName, pb.Auth_UserList_FullMethodName,
 		pb.Auth_RoleGet_FullMethodName, pb.Auth_RoleList_FullMethodName,
-		musterpb.Quota_QuotaList_FullMethodName:
+		musterpb.Quota_QuotaList_FullMethodName, "/grpc.health.v1.Health/Check":
 		return true
 	case pb.KV_Txn_FullMethodName:
 		t, ok := args.(*pb.TxnRequest)

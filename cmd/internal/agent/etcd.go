@@ -119,7 +119,7 @@ func (p *etcdPart) start(ctx context.Context, a *agent) error {
 		Client: a.client, Prefixes: p.prefixes, Dir: a.cfg.dataDir, MaxStale: a.cfg.maxStale, AdvertiseURL: p.advertise,
 		MaxRequestBytes: p.maxRequestBytes, Hosts: a.cfg.callers.hosts, Origins: a.cfg.callers.origins, Logger: a.log, Metrics: a.metrics,
 		Budget: a.budget, Callers: a.callers, ListSelf: p.asGRPCProxy,
-		Inspect: a.newInspectProxy(),
+		Inspect: a.newInspectProxy(), Node: a.cfg.node,
 	})
 	if err != nil {
 		return err

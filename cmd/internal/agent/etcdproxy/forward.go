@@ -35,6 +35,7 @@ func (p *Proxy) handle(_ any, s grpc.ServerStream) error {
 	defer c.call.close()
 	s = c.call
 	if strings.HasPrefix(method, "/grpc.health.v1.Health/") {
+		p.nameNode(s, c)
 		return p.serveHealth(s, method)
 	}
 	if c.needsLogin {

@@ -30,6 +30,8 @@ import (
 type Config struct {
 	// Client connects to the cluster. Its own credentials are used only to read the Prefixes.
 	Client *sdk.Client
+	// Node, if set, is the default node of the instances that programs on this host register.
+	Node string
 	// Prefixes are cached locally to serve serializable reads.
 	Prefixes []string
 	// Dir is where the cached keys and permissions are saved. If it is empty, they are kept only in

@@ -128,7 +128,8 @@ A lone unnamed port is named http if a plain HTTP check requests it.`,
 	fs.StringVar(&f.ns, "ns", "", "namespace; also spelled --namespace (default \"default\")")
 	config.Alias(fs, "namespace", "ns")
 	fs.StringVar(&f.id, "id", "", "instance id (default NODE-NAME, or NODE-NAME-PORT for a second copy on a host)")
-	fs.StringVar(&f.node, "node", "", "node name (default the host name)")
+	fs.StringVar(&f.node, "node", "",
+		"node name (default that of this host's agent, if it is the endpoint, else the host name)")
 	fs.StringVar(&f.addr, "addr", "", "address to register: IP, host name, iface:NAME or cidr:PREFIX (default the local address used to reach the cluster)")
 	fs.StringVar(&f.version, "version", "", "the service's version")
 	fs.StringArrayVar(&f.tags, "tag", nil, "service tag; may be repeated, and may contain a comma only as in NAME=A,B")

@@ -1,15 +1,18 @@
-package registrar
+package localnode
 
 import (
+	"os"
 	"strings"
 
 	"github.com/musterhq/muster/internal/registry"
 )
 
-// defaultNodeName returns the first label of the host name. In a Kubernetes pod that has its own
+// Default returns the first label of the host name. In a Kubernetes pod that has its own
 // host name, it returns the pod's whole name instead. The first label may not be unique there,
-// because a pod's name may contain dots and its host name is cut to 63 characters. The readFile
-// function is called only inside Kubernetes.
+// because a pod's name may contain dots and its host name is cut to 63 characters.
+func Default(host string) string { return defaultNodeName(host, os.Getenv, os.ReadFile) }
+
+// defaultNodeName implements Default. It calls readFile only inside Kubernetes.
 func defaultNodeName(host string, getenv func(string) string, readFile func(string) ([]byte, error)) string {
 	first, _, _ := strings.Cut(host, ".")
 	if getenv("KUBERNETES_SERVICE_HOST") == "" && getenv("POD_NAMESPACE") == "" {

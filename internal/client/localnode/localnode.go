@@ -1,0 +1,47 @@
+// Package localnode finds the node of a registration that names none: that of the agent through
+// which the program connects, if the agent is on the same host, and otherwise the host's name.
+package localnode
+
+import (
+	"context"
+
+	"google.golang.org/grpc"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
+)
+
+// The headers of an agent's reply to a gRPC health check.
+const (
+	nodeHeader       = "muster-node"
+	localRolesHeader = "muster-local-roles"
+)
+
+// An Agent is what an agent tells the programs on its own host.
+type Agent struct {
+	Node string
+	// LocalRoles is set if the caller acts with the host's local roles. The cluster then accepts no
+	// other node's name as the owner of its instances.
+	LocalRoles bool
+}
+
+// Header returns the metadata from which [Ask] reads a.
+func (a Agent) Header() metadata.MD {
+	md := metadata.Pairs(nodeHeader, a.Node)
+	if a.LocalRoles {
+		md.Set(localRolesHeader, "1")
+	}
+	return md
+}
+
+// Ask returns the agent at the other end of conn. It returns the zero value for a member, for etcd
+// and for an agent on another host. An error that is not transient may mean that the server has no
+// health service.
+func Ask(ctx context.Context, conn grpc.ClientConnInterface) (Agent, error) {
+	var md metadata.MD
+	_, err := healthpb.NewHealthClient(conn).Check(ctx, new(healthpb.HealthCheckRequest), grpc.Header(&md))
+	nodes := md.Get(nodeHeader)
+	if err != nil || len(nodes) == 0 {
+		return Agent{}, err
+	}
+	return Agent{Node: nodes[0], LocalRoles: len(md.Get(localRolesHeader)) > 0}, nil
+}

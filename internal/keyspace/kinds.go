@@ -163,7 +163,7 @@ var Kinds = [...]Kind{
 	},
 	{
 		Prefix: NodeOverrides, Path: "NODE", Writer: "operators, agents",
-		Contents: "An override for all instances on a host.",
+		Contents: "An override for all instances on a host. A draining agent sets one while there is no other.",
 		Host:     HostOwnOverride, Class: ClassOperator,
 	},
 	{

@@ -19,7 +19,7 @@ const (
 
 // An Override is an operator's change to the state or weight of an instance. It has its own key, so
 // it survives restarts of the registrar and the service. Every override eventually expires, because
-// its lease is never renewed.
+// its lease is never renewed, except while an agent holds an [AgentDrain].
 type Override struct {
 	// Admin is AdminDrain or AdminMaintenance to take the instance out of traffic, or empty to
 	// leave it in.

@@ -154,7 +154,9 @@ func (p parts) record(now time.Time) Override {
 type storedOverride struct {
 	kv    sdk.KV // only Key is set if there is no override
 	parts parts
-	at    time.Time // when it was read
+	// agents holds the override instead of parts if it is an [AgentDrain].
+	agents parts
+	at     time.Time // when it was read
 }
 
 // readOverride reads key, and converts the ends of its parts to this host's clock. A writer whose
@@ -164,6 +166,9 @@ func readOverride(ctx context.Context, op Operator, key string) (storedOverride,
 	kv, found := res.First()
 	kv.Key = key
 	s := storedOverride{kv: kv, parts: decodeParts(kv.Value), at: time.Now()}
+	if len(s.parts) == 1 && s.parts[0].IsAgentDrain() {
+		s.agents, s.parts = s.parts, nil
+	}
 	if err != nil || !found || len(s.parts) == 0 {
 		return s, err
 	}
@@ -236,6 +241,10 @@ type Resumption struct {
 func (s storedOverride) end(
 	ctx context.Context, op Operator, chosen parts, noteKey string, n Note,
 ) (Resumption, error) {
+	if len(s.agents) > 0 { // the agent would set it again at once
+		return Resumption{Remaining: s.agents}, nil
+	}
+
 	rest := s.parts.except(chosen)
 	r := Resumption{Ended: chosen.live(s.at), Remaining: rest.live(s.at)}
 	if len(r.Remaining) > 0 {

@@ -46,6 +46,8 @@ type agent struct {
 	registrar        *registrar.Registrar
 	// observeLease, if set by a prepare method, receives the state of the registrar's lease.
 	observeLease func(hostrecord.Lease)
+	// hasRival, if set by a start method, reports whether another running agent has this node name.
+	hasRival func(context.Context) (bool, error)
 	// router serves --http-listen. It is nil without that flag.
 	router *access.Router
 	// control serves the control socket in the data directory. Only root and the system account

@@ -46,11 +46,6 @@ type verifyRequest struct {
 	Timeout time.Duration `json:"timeout"` // 0 means no limit
 }
 
-type drainRequest struct {
-	Wait   bool `json:"wait"`
-	Cancel bool `json:"cancel"`
-}
-
 type maintenanceRequest struct {
 	Action string        `json:"action"` // on, off, or empty to query
 	For    time.Duration `json:"for"`
@@ -71,7 +66,7 @@ func (p *controlPart) start(ctx context.Context, a *agent) error {
 	a.control.Handle("POST /checks", procedure(func(context.Context, struct{}) ([]checkStatus, error) { return p.checks(), nil }))
 	a.control.Handle("POST /reload", procedure(p.reload))
 	a.control.Handle("POST /reload-verify", procedure(p.reloadAndVerify))
-	a.control.Handle("POST /drain", procedure(p.drain))
+	a.control.Handle("POST /drain", procedure(startHostDrain(ctx, a).serve))
 	a.control.Handle("POST /maintenance", procedure(p.maintenance))
 	a.serveHTTP(ctx, l, a.control)
 	return nil
@@ -151,29 +146,6 @@ func (p *controlPart) reloadAndVerify(ctx context.Context, q verifyRequest) (str
 	return verified, nil
 }
 
-func (p *controlPart) drain(ctx context.Context, q drainRequest) (string, error) {
-	r := p.agent.registrar
-	p.agent.log.Info("drain requested", "cancel", q.Cancel)
-	if q.Cancel {
-		r.Undrain()
-		return "drain cancelled", nil
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	if !q.Wait {
-		cancel() // with a cancelled context, Drain starts the drain and returns at once
-	}
-	switch err := r.Drain(ctx); {
-	case ctx.Err() != nil:
-		return "draining", nil
-	case err != nil:
-		return "", fmt.Errorf("the drain is not complete, so the services may still get traffic while the agent retries: %w", err)
-	case !r.Status().Draining:
-		return "", httpx.Errorf(http.StatusConflict, "the drain was cancelled")
-	}
-	return "drained", nil
-}
-
 // maintenance sets or clears the node's override in the cluster, like `muster ctl node drain
 // --maintenance`.
 func (p *controlPart) maintenance(ctx context.Context, q maintenanceRequest) (_ string, err error) {
@@ -195,14 +167,14 @@ func (p *controlPart) maintenance(ctx context.Context, q maintenanceRequest) (_ 
 	if err != nil {
 		return "", err
 	}
-	if len(resumed.Remaining) > 0 {
+	if len(resumed.Remaining) > 0 && !resumed.Remaining[0].IsAgentDrain() {
 		return node + ": " + resumed.String(), nil
 	}
 	if slices.ContainsFunc(resumed.Ended, func(o registry.Override) bool { return o.By != q.By }) {
 		return node + ": not in maintenance; " + resumed.String(), nil
 	}
 	stored, err := client.Get(ctx, registry.NodeOverrideKey(node))
-	if err != nil || len(stored.KVs) == 0 {
+	if err != nil || len(stored.KVs) == 0 || registry.IsAgentDrain(stored.KVs[0].Value) {
 		return node + ": not in maintenance", err
 	}
 	o, err := registry.DecodeOverride(registry.Ref{ID: node}, stored.KVs[0].Value)

@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/sdk"
 )
 
 const (
@@ -101,7 +102,7 @@ func (p *hostPart) start(ctx context.Context, a *agent) error {
 	p.record.Kubernetes = isKubernetesNode(a.cfg)
 	p.record.ExpireWithLease = p.expire || p.record.Kubernetes
 	p.writer = newHostWriter(a.client, a.log, node, a.registrar.Config().Lease.TTL)
-	p.writer.cloneRemedy = a.cloneRemedy()
+	p.writer.cloneRemedy, a.hasRival = a.cloneRemedy(), p.hasRival
 	if isSidecar(a.cfg) {
 		p.podIP, _ = netip.ParseAddr(os.Getenv("POD_IP")) // podPart has validated it
 		p.writer.cloneRemedy = podNameRemedy
@@ -118,6 +119,21 @@ func (p *hostPart) start(ctx context.Context, a *agent) error {
 		a.spawn(ctx, p.run)
 	})
 	return nil
+}
+
+// hasRival implements agent.hasRival. It reads the host record, because the writer notices a
+// successor only after its next renewal.
+func (p *hostPart) hasRival(ctx context.Context) (bool, error) {
+	if p.writer.hasRival.Load() {
+		return true, nil
+	}
+
+	h, _, err := p.writer.get(ctx, p.writer.node)
+	if sdk.IsTransient(err) {
+		return false, err
+	}
+	later := h.Process != p.record.Process && h.Lease != p.lease.Load().ID && !h.Started.Before(p.record.Started)
+	return later && h.Left.IsZero() && h.Stopped.IsZero() && h.Lost.IsZero(), nil
 }
 
 // suggestNodeName returns a valid node name that resembles name.

@@ -73,6 +73,7 @@ type hostWriter struct {
 	renameUntil        time.Time
 
 	note, clone atomic.Pointer[string]
+	hasRival    atomic.Bool // whether rival is set
 }
 
 func newHostWriter(client *sdk.Client, log *slog.Logger, node string, ttl time.Duration) *hostWriter {
@@ -165,6 +166,7 @@ func (w *hostWriter) syncRecord(ctx context.Context, want hostrecord.Host, rerea
 			return err
 		}
 	}
+	w.hasRival.Store(w.rival != nil)
 	if w.rival == nil || draining {
 		w.clone.Store(nil)
 	} else {

@@ -120,6 +120,9 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 	// source, such as from the file to --services-dir.
 	options.OnBatch = func(done func()) { a.serving = append(a.serving, done) }
 	options.OnLease, options.AppendPorts = a.observeLease, p.beforeRegistering != nil
+	if p.beforeRegistering != nil && a.identity == nil {
+		options.Via = a.client
+	}
 	if id := a.identity; id != nil {
 		options.Key = func() string { return string(id.Certificate().RawSubjectPublicKeyInfo) }
 		if a.observeLease == nil && id.Rights().Ephemeral > 0 {
@@ -201,7 +204,7 @@ func (p *registrarPart) status() partStatus {
 	}
 	if snapshot := knowingNode(p.agent.cache.catalog.Load(), p.cfg.Node.Name); snapshot != nil {
 		for _, v := range snapshot.Node(p.cfg.Node.Name) {
-			if v.Override != nil && v.Override.Admin != "" {
+			if v.Override != nil && v.Override.Admin != "" && !v.Override.IsAgentDrain() {
 				out.Problems = append(out.Problems, v.Instance.Ref().String()+": "+describeOverride(v.Override))
 			}
 		}

@@ -109,7 +109,7 @@ func (d *clashDetector) nodeRecords(
 		return foreignRecords(snapshot, node, own), nil
 	}
 	if d.mayScan && !time.Now().Before(d.scanAt) {
-		records, err = d.scan(ctx, node, own)
+		records, err = scanNode(ctx, d.client, node, own)
 		d.mayScan, d.scanAt = err != nil && !errors.Is(err, sdk.ErrPermissionDenied), time.Now().Add(rescanAfter)
 		for _, r := range records {
 			d.scanned = append(d.scanned, r.Instance.Ref())
@@ -123,10 +123,10 @@ func (d *clashDetector) nodeRecords(
 	return slices.Collect(maps.Values(found)), err
 }
 
-// scan reads the node's instances. It reads the whole registry only from etcd, which is unable to
-// select them.
-func (d *clashDetector) scan(ctx context.Context, node string, own int64) ([]registry.Record, error) {
-	c, err := catalog.Open(ctx, catalog.Config{Client: d.client, Follow: catalog.FollowUsed, NoStaleStart: true})
+// scanNode reads the node's instances under leases other than own. It reads the whole registry only
+// from etcd, which is unable to select them.
+func scanNode(ctx context.Context, client *sdk.Client, node string, own int64) ([]registry.Record, error) {
+	c, err := catalog.Open(ctx, catalog.Config{Client: client, Follow: catalog.FollowUsed, NoStaleStart: true})
 	if err != nil {
 		return nil, err
 	}

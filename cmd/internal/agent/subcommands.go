@@ -105,8 +105,10 @@ func drainCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "drain",
 		Short: "Take this host's services out of traffic before a shutdown",
-		Long: `Marks all services of this agent as DRAINING. The agent keeps answering lookups, and deregisters the services when it stops.
-The drain ends when the agent stops cleanly. To keep a host out of traffic across reboots, use 'muster agent maintenance on'.`,
+		Long: `Marks all instances of this node as DRAINING, including those of programs and sidecars.
+The agent keeps answering lookups, and deregisters its own services when it stops. After a clean stop, the drain
+ends when the agent starts again, or within two minutes.
+To keep a host out of traffic across reboots, use 'muster agent maintenance on'.`,
 		Example: "  muster agent drain --wait && poweroff\n  muster agent drain --cancel",
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return r.print(cmd, "drain", q) },

@@ -36,6 +36,8 @@ func describeRegistryKey(e *history.Event, change mvcc.Event, m *machine.Machine
 	service := hostrecord.ServiceName(ref.NS, ref.Svc)
 	switch {
 	case err != nil:
+	case kind == registry.KindNodeOverride && isAgentDrain(change):
+		return false // the host's record tells of it
 	case kind == registry.KindNodeOverride:
 		host, _ := hostrecord.Decode[hostrecord.Host](m.Value(hostrecord.HostKey(ref.ID))) // zero without an agent
 		e.Hosts, e.Services = []string{ref.ID}, host.Services
@@ -48,6 +50,13 @@ func describeRegistryKey(e *history.Event, change mvcc.Event, m *machine.Machine
 		describePolicy(e, ref, change)
 	}
 	return true
+}
+
+func isAgentDrain(change mvcc.Event) bool {
+	if change.Delete {
+		return registry.IsAgentDrain(change.Prev.Value())
+	}
+	return registry.IsAgentDrain(change.KV.Value())
 }
 
 func hostAction(change mvcc.Event) string {

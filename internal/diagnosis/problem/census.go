@@ -46,7 +46,7 @@ func (sees visibility) condition(i *catalog.InstanceView) condition {
 	if !sees.health {
 		health = nil
 	}
-	if !sees.overrides {
+	if !sees.overrides || (override.IsAgentDrain() && i.Instance.State == registry.StateDraining) {
 		override = nil
 	}
 	status := registry.Effective(&i.Instance, health, override, false)

@@ -14,13 +14,14 @@ import (
 // maxRecordedInstances limits the instances that the record of a drain names.
 const maxRecordedInstances = 16
 
-// withdrawal returns the drain or maintenance in an override key, or nil if the caller sees none.
+// withdrawal returns the drain or maintenance in an override key, or nil if the caller sees none. An
+// agent's drain does not count, because it makes no promise that the host will return.
 func (e *evaluation) withdrawal(key string) *registry.Override {
 	value := e.History.Value(key)
 	if value == nil || !e.mayReadKey(key) {
 		return nil
 	}
-	if o, err := registry.DecodeOverride(registry.Ref{}, value); err == nil && o.Admin != "" {
+	if o, err := registry.DecodeOverride(registry.Ref{}, value); err == nil && o.Admin != "" && !o.IsAgentDrain() {
 		return &o
 	}
 	return nil

@@ -386,7 +386,14 @@ func (x *hostMatrix) checkOwnServices(t *testing.T) {
 	if value := string(x.admin.get(t, ownInstance).GetValue()); !strings.Contains(value, "DRAINING") {
 		t.Errorf("after a drain, the instance is %s", value)
 	}
+	const override = "/muster/v1/ovr-node/web"
+	if x.admin.get(t, override) == nil {
+		t.Error("the drain does not cover the host's other programs")
+	}
 	x.host.mustControl(t, "drain", "--cancel")
+	if kv := x.admin.get(t, override); kv != nil {
+		t.Errorf("a cancelled drain has left %s", kv.GetValue())
+	}
 }
 
 // firstReply calls a method of any shape with one request, and returns the error of its first reply.

@@ -189,5 +189,8 @@ func (s *Source) readNodeObstacle(ctx context.Context) string {
 	if o.Admin == "" {
 		return ""
 	}
+	if o.IsAgentDrain() {
+		return "the node's agent is draining: run 'muster agent drain --cancel' in its pod"
+	}
 	return fmt.Sprintf("the node is out of traffic in Muster: run 'muster ctl node resume %s'", node)
 }

@@ -35,6 +35,7 @@ var trees = []rule{
 	{"protocol", "identity keyspace/. limit", "what clients and members send each other knows neither side"},
 	{"core", "identity keyspace/. limit protocol process/config", "the core knows no client library, no program and no record's format"},
 	{"sdk", "identity keyspace process protocol client/cachefile testutil/cluster", "the SDK must not link the server"},
+	{"client/localnode", "registry/.", "a node's name must be one that the registry accepts"},
 	{
 		"client", "sdk identity keyspace/. keyspace/configrecord limit process protocol",
 		"helpers for clients are built on the SDK alone",

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/client/announced"
+	"github.com/musterhq/muster/internal/protocol/presence"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
@@ -46,11 +47,12 @@ type Announcement struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	// writeLock is held while the record is written. It also guards the next three fields.
+	// writeLock is held while the record is written. It also guards the next four fields.
 	writeLock  chan struct{}
 	session    *sdk.Session
-	registered bool // the record has been written at least once
-	displaced  bool // a conflict has been logged, and the record has not been written since
+	presence   presence.Keeper // lets the members notice that this process has died
+	registered bool            // the record has been written at least once
+	displaced  bool            // a conflict has been logged, and the record has not been written since
 
 	mu struct {
 		sync.Mutex
@@ -71,9 +73,11 @@ type Announcement struct {
 // error and the last failure. A permanent error, such as a missing permission or a conflict, is
 // returned at once.
 //
-// The lease TTL is 15 s unless set with sdk.WithTTL; a process that dies stays registered for that
-// long. Close revokes the lease, even one adopted with sdk.WithSessionLease. To share a leader's
-// lease, use [AnnounceLeader].
+// If the process exits or closes c without calling Close, the instance becomes suspect, and so leaves
+// lookups, within about a second. If its host dies, that takes about five. The record and the lease's
+// locks remain until the lease expires. Its TTL is 15 s unless set with sdk.WithTTL. Close revokes
+// the lease, even one adopted with sdk.WithSessionLease. To share a leader's lease, use
+// [AnnounceLeader].
 //
 // An endpoint without an address gets the local address used to reach the cluster, which is
 // 127.0.0.1 only if all members are on loopback. An empty ID defaults to the host name and the
@@ -116,7 +120,10 @@ func (a *Announcement) start(ctx context.Context, in registry.Instance) error {
 		announced.Remove(a)
 	})
 	if a.term != nil {
-		go a.withdrawAtEnd()
+		go func() {
+			a.withdrawAtEnd()
+			a.presence.Stop() // nothing registers any more
+		}()
 	}
 
 	var s *sdk.Session
@@ -135,8 +142,17 @@ func (a *Announcement) start(ctx context.Context, in registry.Instance) error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("announce %s: %w", a.ref, err), a.Close(ctx))
 	}
+	a.awaitPresence(ctx)
 	a.wg.Go(func() { a.keepRegistered(a.ctx, s, rev) })
 	return nil
+}
+
+// awaitPresence lets the presence stream open, so that even an immediate exit is noticed.
+func (a *Announcement) awaitPresence(ctx context.Context) {
+	if chanutil.Acquire(ctx, a.writeLock) {
+		a.presence.Await(ctx)
+		<-a.writeLock
+	}
 }
 
 // retryTransient repeats a step of the first registration until it succeeds, it fails permanently
@@ -266,6 +282,7 @@ func (a *Announcement) Close(ctx context.Context) error {
 // closeSession deregisters the instance, closes the session and releases writeLock.
 func (a *Announcement) closeSession(ctx context.Context) error {
 	defer func() { <-a.writeLock }()
+	defer a.presence.Stop()
 	if a.session == nil {
 		return nil
 	}
@@ -295,6 +312,9 @@ func (a *Announcement) register(ctx context.Context) (s *sdk.Session, rev int64,
 	if s, err = a.openSession(ctx); err != nil {
 		return nil, 0, err
 	}
+	// The stream outlasts the record, in case the process dies during Close.
+	hello := presence.Hello{Lease: int64(s.Lease()), Program: true}
+	a.presence.Follow(context.WithoutCancel(a.ctx), a.client.Conn(), hello)
 
 	a.mu.Lock()
 	reg, version := a.mu.reg, a.mu.changed

@@ -83,8 +83,9 @@ func (f *failover) monitorCall(ctx context.Context, m *member) (_ context.Contex
 // A monitoredStream fails when the client leaves its member.
 type monitoredStream struct {
 	grpc.ClientStream
-	ctx    context.Context
-	cancel context.CancelCauseFunc
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+	release func()
 }
 
 func (s *monitoredStream) RecvMsg(msg any) error {
@@ -93,6 +94,7 @@ func (s *monitoredStream) RecvMsg(msg any) error {
 		return nil
 	}
 	s.cancel(nil)
+	s.release()
 	return departureOr(s.ctx, err)
 }
 
@@ -115,6 +117,7 @@ func (f *failover) openStream(
 		}
 	case musterpb.Registry_Follow_FullMethodName, musterpb.Presence_Hold_FullMethodName:
 		d.silence = pulse.Overdue // the member sends heartbeats on or beside these streams
+		d.mayIdle = wantsQuiet(opts)
 	case musterpb.Queue_Dispatch_FullMethodName, musterpb.Publisher_Publish_FullMethodName:
 		d.mayIdle = true
 	default:
@@ -122,12 +125,12 @@ func (f *failover) openStream(
 	}
 
 	ctx = f.depend(ctx, m, d)
-	opened, err := m.cc.NewStream(ctx, desc, method, opts...)
+	opened, release, err := m.newStream(ctx, desc, method, opts)
 	if err != nil {
 		d.cancel(nil)
 		return nil, departureOr(ctx, err)
 	}
-	return &monitoredStream{opened, ctx, d.cancel}, nil
+	return &monitoredStream{opened, ctx, d.cancel, release}, nil
 }
 
 // monitor ends the dependents of m if m freezes. It returns when ctx ends.

@@ -62,6 +62,9 @@ type headerConn struct {
 	hold   *budget.Hold
 }
 
+// NetConn returns the underlying connection.
+func (c *headerConn) NetConn() net.Conn { return c.Conn }
+
 func (c *headerConn) Read(p []byte) (int, error) {
 	c.mu.Lock()
 	var hold *budget.Hold

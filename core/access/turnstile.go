@@ -91,6 +91,9 @@ type Conn struct {
 	closed chan struct{} // closed with the connection
 }
 
+// NetConn returns the underlying connection.
+func (c *Conn) NetConn() net.Conn { return c.Conn }
+
 // NoteCaller records that the caller in ctx has been authorized on c, which may be nil.
 func (c *Conn) NoteCaller(ctx context.Context) {
 	if user := From(ctx).User; c != nil && user != "" && user != c.User() {

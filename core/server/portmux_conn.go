@@ -11,12 +11,14 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/base/socket"
 )
 
 // clientConn is an accepted connection. It counts traffic, and frees its connection slot the first
 // time that it is closed.
 type clientConn struct {
 	sniffed
+	socket.Ending
 	mux    *portMux
 	host   netip.Addr
 	client *access.Conn // the wrapper that a server reads from; nil until the protocol is known
@@ -31,7 +33,7 @@ func (c *clientConn) Read(b []byte) (int, error) {
 	if len(c.seen) == 0 {
 		c.endTurn()
 	}
-	n, err := c.sniffed.Read(b)
+	n, err := c.ReadVia(&c.sniffed, b)
 	if n > 0 {
 		c.mux.ticker.Stir()
 		c.mux.received.Add(float64(n))
@@ -44,7 +46,7 @@ func (c *clientConn) Read(b []byte) (int, error) {
 
 func (c *clientConn) Write(b []byte) (int, error) {
 	c.endTurn()
-	n, err := c.Conn.Write(b)
+	n, err := c.WriteVia(c.Conn, b)
 	if n > 0 {
 		c.mux.sent.Add(float64(n))
 	}

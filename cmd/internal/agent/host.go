@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
+	"github.com/musterhq/muster/internal/protocol/presence"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
@@ -146,8 +147,8 @@ func (p *hostPart) run(ctx context.Context) error {
 	timer := time.NewTimer(surveyEvery)
 	defer timer.Stop()
 	var surveyed hostrecord.Lease
-	var presence presenceKeeper
-	defer presence.follow(ctx, nil, 0)
+	var keeper presence.Keeper
+	defer keeper.Stop()
 	for reloads, due := int64(0), true; ; {
 		now, lease := time.Now(), p.currentLease()
 		if n := p.agent.reloads.Load(); n != reloads {
@@ -164,7 +165,7 @@ func (p *hostPart) run(ctx context.Context) error {
 			}
 		}
 		if p.agent.cfg.EarlyDetection && !lease.Failing {
-			presence.follow(ctx, p.agent.client.Conn(), lease.ID)
+			keeper.Follow(ctx, p.agent.client.Conn(), presence.Hello{Lease: lease.ID})
 		}
 		if lease.ID != 0 && !lease.Failing {
 			p.writer.facts = p.agent.nodeFacts()

@@ -71,11 +71,11 @@ func (p *Parts) Mount(cfg *server.Config) error {
 	mountRecipes(cfg)
 	index := mountRegistry(cfg, p.dns.zone, p.probe)
 	mountInspect(cfg, index)
+	presence := mountPresence(cfg)
 	sweep.Mount(cfg, func(ctx context.Context, rev int64) (*catalog.Snapshot, error) {
 		err := index.await(ctx, rev)
 		return index.Snapshot(), err
-	}, p.suspectTime)
-	mountPresence(cfg)
+	}, presence.tracker, p.suspectTime)
 	mountSessions(cfg, index)
 	return errors.Join(p.console.mount(cfg), p.dns.mount(cfg, index, p.probe))
 }

@@ -3,8 +3,6 @@ package member
 import (
 	"cmp"
 	"context"
-	"errors"
-	"io"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,7 +10,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/musterhq/muster/core/api/v3rpc"
 	"github.com/musterhq/muster/core/machine"
@@ -22,9 +19,9 @@ import (
 	"github.com/musterhq/muster/internal/protocol/presence"
 )
 
-// Each member watches the agents and registrars that hold a stream of package presence to it. The
-// tracker decides which of them are missing, and the marker then marks their leases as suspect. That
-// affects only who gets traffic: a lease still expires after its TTL.
+// Each member watches the agents, registrars and programs that hold a stream of package presence to
+// it. The tracker decides which of them are missing, and the marker then marks their leases as suspect.
+// That affects only who gets traffic: a lease still expires after its TTL.
 
 var (
 	errPresenceStarting = status.Error(codes.Unavailable, "muster: the member is starting")
@@ -38,75 +35,81 @@ type presenceServer struct {
 	streams atomic.Pointer[v3rpc.Streams] // nil until the member is ready
 }
 
-func mountPresence(cfg *server.Config) {
+func mountPresence(cfg *server.Config) *presenceServer {
 	p, log := &presenceServer{tracker: newPresenceTracker()}, cfg.Logger
 	cfg.Services = append(cfg.Services, func(r grpc.ServiceRegistrar) { musterpb.RegisterPresenceServer(r, p) })
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
-		p.streams.Store(new(local.Streams()))
+		node := local.Insight().Node()
 		p.tracker.crowded = local.Insight().ExcusesSilence
+		p.streams.Store(new(local.Streams()))
 		local.Insight().AnswerWith(p.tracker.answer)
+		local.Insight().AnswerWith(p.tracker.sidecars.answer)
 		local.Serving()
-		m := marker{node: local.Insight().Node(), journal: &local.Insight().Journal, log: log, tracker: p.tracker}
+		var sharing sync.WaitGroup
+		defer sharing.Wait()
+		sharing.Go(func() { p.tracker.sidecars.share(ctx, node, p.tracker.ownSidecars) })
+		m := marker{node: node, journal: &local.Insight().Journal, log: log, tracker: p.tracker}
 		m.run(ctx)
 		return nil
 	})
+	return p
 }
 
-// Hold serves a stream on one goroutine. The member interrupts RecvMsg when it ends the stream.
+// Hold serves a stream on one goroutine. The member interrupts Recv when it ends the stream.
 func (p *presenceServer) Hold(stream musterpb.Presence_HoldServer) error {
-	hello, err := presence.ReceiveHello(stream)
+	ctx, streams := stream.Context(), p.streams.Load()
+	if streams == nil {
+		return errPresenceStarting
+	}
+	h, err := presence.Accept(stream, streams.Conn(ctx))
 	if err != nil {
 		return err
 	}
+	err = p.hold(h, func(v *machine.View) error { return streams.MayRenew(ctx, v, h.Hello.Lease) })
+	return cmp.Or(err, ctx.Err())
+}
+
+// hold watches a holder until its stream ends. authorize returns nil if the holder may renew its lease,
+// and must also work after that. An error means that the holder was refused.
+func (p *presenceServer) hold(h presence.Holder, authorize func(*machine.View) error) error {
+	streams := p.streams.Load()
+	if streams == nil {
+		return errPresenceStarting
+	}
+	// Even without the means to watch a machine, the member notices that a process closes its socket.
+	_, watchable := socket.Silence(h.Conn)
+	if h.Conn == nil || !watchable && h.Hello.IsAgent() {
+		return errPresenceNoSocket
+	}
+	v := streams.View()
+	l, ok := v.Leases.Lookup(h.Hello.Lease)
+	if err := authorize(v); err != nil || !ok {
+		return cmp.Or(err, errPresenceNoLease)
+	}
+
 	var sending sync.Mutex // stays locked once the stream has ended
-	a, err := p.admit(stream.Context(), hello, func() {
+	a := &trackedHost{Hello: h.Hello, authorize: authorize, proxied: !h.Direct()}
+	a.silence = func() (time.Duration, bool) {
+		silence, connected := socket.Silence(h.Conn)
+		return silence, connected || !watchable
+	}
+	a.probe = func() {
 		if sending.TryLock() {
 			go func() {
 				defer sending.Unlock()
-				_ = stream.Send(new(emptypb.Empty))
+				_ = socket.Probe(h.Conn, a.idle) // another stream of the connection may have set a longer time
+				_ = h.Send()
 			}()
 		}
-	})
-	if err != nil {
-		return err
 	}
 	sending.Lock()
-	err = stream.Send(new(emptypb.Empty))
-	sending.Unlock()
-	if err == nil {
-		err = stream.RecvMsg(new(emptypb.Empty))
-	}
-	sending.Lock()
-	goodbye := err == nil || errors.Is(err, io.EOF)
-	p.tracker.leave(a, goodbye, time.Now())
-	if goodbye {
-		return nil
-	}
-	return cmp.Or(stream.Context().Err(), err)
-}
-
-// admit adds the caller to the tracker, provided that it may renew the lease.
-func (p *presenceServer) admit(ctx context.Context, hello presence.Hello, probe func()) (*trackedHost, error) {
-	streams := p.streams.Load()
-	if streams == nil {
-		return nil, errPresenceStarting
-	}
-	conn := streams.Conn(ctx)
-	if _, ok := socket.Silence(conn); !ok {
-		return nil, errPresenceNoSocket
-	}
-	authorize := func(v *machine.View) error { return streams.MayRenew(ctx, v, hello.Lease) }
-	v := streams.View()
-	l, ok := v.Leases.Lookup(hello.Lease)
-	if err := authorize(v); err != nil || !ok {
-		return nil, cmp.Or(err, errPresenceNoLease)
-	}
-	a := &trackedHost{
-		lease: hello.Lease, authorize: authorize, proxied: hello.Port != presence.PortOf(conn.RemoteAddr()),
-		registrar: hello.Registrar, probe: probe,
-		silence: func() (time.Duration, bool) { return socket.Silence(conn) },
-	}
 	p.tracker.join(a, time.Duration(l.TTL)*time.Second, time.Now())
-	_ = socket.Probe(conn, a.idle) // fails only if the connection is closed, which ends the stream
-	return a, nil
+	// These calls fail only if the connection is closed, which ends the stream.
+	_ = socket.Probe(h.Conn, a.idle)
+	_ = h.Send()
+	sending.Unlock()
+	end := h.AwaitEnd()
+	p.tracker.leave(a, end, time.Now())
+	sending.Lock()
+	return nil
 }

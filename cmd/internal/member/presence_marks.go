@@ -77,56 +77,65 @@ func (m *marker) confirm(ctx context.Context, missing []*trackedHost) (leases []
 	barrier, cancel := context.WithTimeout(ctx, maxPause)
 	defer cancel()
 	if m.node.ReadBarrier(barrier) != nil {
-		m.tracker.doubt(time.Now())
-		return nil, true
+		m.tracker.doubt(time.Now()) // the next check excuses the hosts that are merely silent
+		return nil, false
 	}
-	v, question := m.node.View(), []byte(sweep.PresenceQuery)
+	v := m.node.View()
 	for _, a := range missing {
-		if sweep.HoldsInstances(v, a.lease) && a.authorize(v) == nil {
-			leases, question = append(leases, a.lease), binary.BigEndian.AppendUint64(question, uint64(a.lease))
+		if sweep.HoldsInstances(v, a.Lease) && a.authorize(v) == nil {
+			leases = append(leases, a.Lease)
 		}
 	}
-	for _, other := range v.Members {
-		if other.ID == m.node.ID() || len(leases) == 0 {
+	return m.tracker.Unheard(ctx, m.node, leases)
+}
+
+// Unheard implements [sweep.Sidecars].
+func (t *presenceTracker) Unheard(ctx context.Context, node sweep.Node, leases []int64) (_ []int64, decided bool) {
+	leases = slices.DeleteFunc(leases, t.hears)
+	question := formatLeases(sweep.PresenceQuery, leases)
+	for _, other := range node.View().Members {
+		if other.ID == node.ID() || len(leases) == 0 {
 			continue
 		}
 		query, cancel := context.WithTimeout(ctx, questionTimeout)
-		answer, err := m.node.Query(query, other.ID, question)
+		answer, err := node.Query(query, other.ID, question)
 		cancel()
 		if string(answer) == sweep.AskLater {
 			return nil, false
 		}
 		// A member that does not answer deletes the mark later if it hears the host. One whose
 		// answer makes no sense may not.
-		heard, understood := parseLeases(answer)
+		heard, understood := parseLeases(sweep.PresenceQuery, answer)
 		if !understood && err == nil {
 			return nil, true
 		}
 		leases = slices.DeleteFunc(leases, func(id int64) bool { return slices.Contains(heard, id) })
 	}
-	return slices.DeleteFunc(leases, m.tracker.hears), true
+	return slices.DeleteFunc(leases, t.hears), true
 }
 
 // answer answers another member's question. It returns nil for a question of another kind.
 func (t *presenceTracker) answer(question []byte) []byte {
-	leases, ok := parseLeases(question)
+	leases, ok := parseLeases(sweep.PresenceQuery, question)
 	if !ok {
 		return nil
 	}
 	if t.crowded() {
 		return []byte(sweep.AskLater)
 	}
-	answer := []byte(sweep.PresenceQuery)
-	for _, id := range leases {
-		if t.hears(id) {
-			answer = binary.BigEndian.AppendUint64(answer, uint64(id))
-		}
-	}
-	return answer
+	return formatLeases(sweep.PresenceQuery, slices.DeleteFunc(leases, func(id int64) bool { return !t.hears(id) }))
 }
 
-func parseLeases(message []byte) (leases []int64, ok bool) {
-	message, ok = bytes.CutPrefix(message, []byte(sweep.PresenceQuery))
+func formatLeases(prefix string, leases []int64) []byte {
+	message := []byte(prefix)
+	for _, id := range leases {
+		message = binary.BigEndian.AppendUint64(message, uint64(id))
+	}
+	return message
+}
+
+func parseLeases(prefix string, message []byte) (leases []int64, ok bool) {
+	message, ok = bytes.CutPrefix(message, []byte(prefix))
 	for ; ok && len(message) >= 8; message = message[8:] {
 		leases = append(leases, int64(binary.BigEndian.Uint64(message)))
 	}
@@ -139,8 +148,8 @@ func (t *presenceTracker) marksOf(missing []*trackedHost, leases []int64) map[in
 	defer t.mu.Unlock()
 	marks := map[int64]suspicion.Mark{}
 	for _, h := range missing {
-		if slices.Contains(leases, h.lease) {
-			marks[h.lease] = suspicion.Mark{Early: true, Heard: cmp.Or(h.broken, h.heard).UTC()}
+		if slices.Contains(leases, h.Lease) {
+			marks[h.Lease] = suspicion.Mark{Early: true, Heard: cmp.Or(h.broken, h.heard).UTC()}
 		}
 	}
 	return marks

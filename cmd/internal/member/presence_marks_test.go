@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/internal/protocol/presence"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/sweep"
 )
@@ -50,7 +51,7 @@ func (f *memberFixture) isMarked(lease int64) bool {
 
 func disconnectedHost(lease int64) *trackedHost {
 	return &trackedHost{
-		lease:     lease,
+		Hello:     presence.Hello{Lease: lease},
 		authorize: func(*machine.View) error { return nil },
 		silence:   func() (time.Duration, bool) { return 0, false },
 	}
@@ -71,13 +72,13 @@ func TestFrozenMemberDoesNotPreventEarlyMarks(t *testing.T) {
 		withMember(t, func(f *memberFixture) {
 			m := f.newMarker([]fakePeer{frozen, c.other})
 			a := disconnectedHost(f.lease())
-			f.register("web", "h1", a.lease)
+			f.register("web", "h1", a.Lease)
 			m.tracker.join(a, testTTL, time.Now())
-			m.tracker.leave(a, false, time.Now())
+			m.tracker.leave(a, presence.Broken, time.Now())
 			f.wait(a.grace)
 			began := time.Now()
 			m.round(f.Context())
-			if marked := f.isMarked(a.lease); marked != c.marked || time.Since(began) > time.Second {
+			if marked := f.isMarked(a.Lease); marked != c.marked || time.Since(began) > time.Second {
 				f.Errorf("%s: marked is %t after %v, want %t within a second", name, marked, time.Since(began), c.marked)
 			}
 		})
@@ -93,13 +94,13 @@ func TestACrowdAtAnyMemberPostponesMarks(t *testing.T) {
 			m.tracker.crowded = func() bool { return crowded && at == "this member" }
 			other.crowded = func() bool { return crowded && at == "another member" }
 			a := disconnectedHost(f.lease())
-			f.register("web", "h1", a.lease)
+			f.register("web", "h1", a.Lease)
 			m.tracker.join(a, testTTL, time.Now())
-			m.tracker.leave(a, false, time.Now())
+			m.tracker.leave(a, presence.Broken, time.Now())
 			f.wait(a.grace)
 			for _, crowded = range []bool{true, true, false} {
 				m.round(f.Context())
-				if marked := f.isMarked(a.lease); marked == crowded {
+				if marked := f.isMarked(a.Lease); marked == crowded {
 					f.Errorf("marked is %t while crowded is %t at %s", marked, crowded, at)
 				}
 			}
@@ -112,14 +113,14 @@ func TestMarksWaitWhileAnotherMemberIsOverloaded(t *testing.T) {
 		answer := sweep.AskLater
 		m := f.newMarker([]fakePeer{func(context.Context, []byte) ([]byte, error) { return []byte(answer), nil }})
 		a := disconnectedHost(f.keptLease())
-		f.register("web", "h1", a.lease)
+		f.register("web", "h1", a.Lease)
 		m.tracker.join(a, testTTL, time.Now())
-		m.tracker.leave(a, false, time.Now())
+		m.tracker.leave(a, presence.Broken, time.Now())
 		f.wait(a.grace)
 
 		for _, answer = range []string{sweep.AskLater, sweep.PresenceQuery} {
 			m.round(f.Context())
-			if marked := f.isMarked(a.lease); marked != (answer != sweep.AskLater) {
+			if marked := f.isMarked(a.Lease); marked != (answer != sweep.AskLater) {
 				f.Errorf("after the answer %q, marked is %t", answer, marked)
 			}
 		}

@@ -1,9 +1,12 @@
 package member
 
 import (
+	"context"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/protocol/presence"
 	"github.com/musterhq/muster/internal/registry/sweep"
 )
 
@@ -17,13 +20,18 @@ type trackerRig struct {
 	probes     int
 }
 
-func newTrackerRig(ttl time.Duration, others int) *trackerRig {
+func liveHost(hello presence.Hello) *trackedHost {
+	return &trackedHost{Hello: hello, silence: func() (time.Duration, bool) { return 0, true }}
+}
+
+func newTrackerRig(hello presence.Hello, ttl time.Duration, others int) *trackerRig {
 	g := &trackerRig{presenceTracker: newPresenceTracker(), start: time.Unix(1e9, 0)}
 	g.now = g.start
 	for i := range others {
-		g.join(&trackedHost{lease: int64(2 + i), silence: func() (time.Duration, bool) { return 0, true }}, ttl, g.now)
+		g.join(liveHost(presence.Hello{Lease: int64(2 + i)}), ttl, g.now)
 	}
-	g.a = &trackedHost{lease: 1, probe: func() { g.probes++ }, silence: func() (time.Duration, bool) {
+	hello.Lease = 1
+	g.a = &trackedHost{Hello: hello, probe: func() { g.probes++ }, silence: func() (time.Duration, bool) {
 		if g.deadSince.IsZero() {
 			return 0, !g.closed
 		}
@@ -48,7 +56,7 @@ func (g *trackerRig) untilMissing(limit time.Duration) time.Duration {
 func TestRollFindsMissingHosts(t *testing.T) {
 	const s = time.Second
 	silence := func(g *trackerRig) { g.deadSince = g.now }
-	crash := func(g *trackerRig) { g.closed = true; g.leave(g.a, false, g.now) }
+	crash := func(g *trackerRig) { g.closed = true; g.leave(g.a, presence.Broken, g.now) }
 	for _, c := range []struct {
 		name   string
 		ttl    time.Duration
@@ -64,12 +72,12 @@ func TestRollFindsMissingHosts(t *testing.T) {
 		{"a crash with a long TTL", 120 * s, 0, crash, 12 * s},
 		{"silence among many hosts", 30 * s, maxFastProbedHosts, silence, 9250 * time.Millisecond},
 		{"a crash among many hosts", 30 * s, maxFastProbedHosts, crash, 7 * s},
-		{"a goodbye", 30 * s, 0, func(g *trackerRig) { g.closed = true; g.leave(g.a, true, g.now) }, 0},
+		{"a goodbye", 30 * s, 0, func(g *trackerRig) { g.closed = true; g.leave(g.a, presence.Goodbye, g.now) }, 0},
 		{"the loss of a proxy", 30 * s, 0, func(g *trackerRig) { g.a.proxied = true; crash(g) }, 0},
-		{"a move to another member", 30 * s, 0, func(g *trackerRig) { g.leave(g.a, false, g.now) }, 0},
+		{"a move to another member", 30 * s, 0, func(g *trackerRig) { g.leave(g.a, presence.Broken, g.now) }, 0},
 		{"a return", 30 * s, 0, func(g *trackerRig) {
 			crash(g)
-			g.join(&trackedHost{lease: 1, silence: func() (time.Duration, bool) { return 0, true }}, 30*s, g.now)
+			g.join(liveHost(presence.Hello{Lease: 1}), 30*s, g.now)
 		}, 0},
 		{"a short interruption", 30 * s, 0, func(g *trackerRig) {
 			silence(g)
@@ -90,7 +98,7 @@ func TestRollFindsMissingHosts(t *testing.T) {
 			crash(g)
 		}, 0},
 	} {
-		g := newTrackerRig(c.ttl, c.others)
+		g := newTrackerRig(presence.Hello{}, c.ttl, c.others)
 		g.untilMissing(10 * s)
 		c.event(g)
 		if got := g.untilMissing(time.Minute); got != c.want {
@@ -103,10 +111,11 @@ func TestRollFindsMissingHosts(t *testing.T) {
 }
 
 func TestRollTellsOtherMembersWhomItHears(t *testing.T) {
-	g := newTrackerRig(30*time.Second, 1)
+	g := newTrackerRig(presence.Hello{}, 30*time.Second, 1)
 	g.deadSince = g.now.Add(-time.Minute)
 	const ids = "\x00\x00\x00\x00\x00\x00\x00\x01" + "\x00\x00\x00\x00\x00\x00\x00\x02" + "\x00\x00\x00\x00\x00\x00\x00\x03"
-	if heard, ok := parseLeases(g.answer([]byte(sweep.PresenceQuery + ids))); !ok || len(heard) != 1 || heard[0] != 2 {
+	heard, ok := parseLeases(sweep.PresenceQuery, g.answer([]byte(sweep.PresenceQuery+ids)))
+	if !ok || len(heard) != 1 || heard[0] != 2 {
 		t.Errorf("got %v, %t, want only lease 2", heard, ok)
 	}
 	if got := g.answer([]byte(`{"health":true}`)); got != nil {
@@ -114,31 +123,110 @@ func TestRollTellsOtherMembersWhomItHears(t *testing.T) {
 	}
 }
 
-func TestAgentsAndRegistrarsHaveTheirOwnFastPlaces(t *testing.T) {
-	for _, manyAreRegistrars := range []bool{false, true} {
-		tracker, now := newPresenceTracker(), time.Unix(1e9, 0)
-		join := func(lease int64, registrar bool) *trackedHost {
-			h := &trackedHost{lease: lease, registrar: registrar}
-			tracker.join(h, 30*time.Second, now)
-			return h
-		}
-
-		var many []*trackedHost
-		for lease := range int64(1000) {
-			many = append(many, join(lease, manyAreRegistrars), join(lease, manyAreRegistrars))
-		}
-		if h := join(-1, !manyAreRegistrars); h.idle == slowProbeAfter {
-			t.Errorf("registrar=%t: probed slowly because of the other kind", h.registrar)
-		}
-		if h := join(-2, manyAreRegistrars); h.idle != slowProbeAfter {
-			t.Errorf("registrar=%t: probed after %v among 1,000 of its kind", h.registrar, h.idle)
-		}
-
-		for _, h := range many {
-			tracker.leave(h, true, now)
-		}
-		if h := join(-3, manyAreRegistrars); h.idle == slowProbeAfter {
-			t.Errorf("registrar=%t: probed slowly after the others have left", h.registrar)
+func TestOnlyADeathOrSilenceCountsAgainstProgramsAndRegistrars(t *testing.T) {
+	const ms = time.Millisecond
+	program, registrar := presence.Hello{Program: true}, presence.Hello{Registrar: true}
+	relayed := presence.Hello{Program: true, Relayed: true}
+	silence := func(g *trackerRig) { g.deadSince = g.now }
+	ends := func(end presence.End) func(*trackerRig) {
+		return func(g *trackerRig) { g.closed = !g.a.Relayed; g.leave(g.a, end, g.now) }
+	}
+	lost := ends(presence.Lost)
+	remote := func(event func(*trackerRig)) func(*trackerRig) {
+		return func(g *trackerRig) { g.a.proxied = true; event(g) }
+	}
+	for _, c := range []struct {
+		name  string
+		hello presence.Hello
+		event func(*trackerRig)
+		want  time.Duration
+	}{
+		{"a program dies", program, lost, 500 * ms},
+		{"a registrar dies", registrar, lost, 3000 * ms},
+		{"a registrar dies with its command", presence.Hello{Registrar: true, Program: true}, lost, 500 * ms},
+		{"a program's connection is reset", program, ends(presence.Broken), 0},
+		{"a registrar's connection is reset", registrar, ends(presence.Broken), 0},
+		{"a program's host dies", program, silence, 5250 * ms},
+		{"a registrar's host dies", registrar, silence, 5250 * ms},
+		{"a relayed program dies", relayed, lost, 500 * ms},
+		{"a relayed program's host dies", relayed, silence, 5250 * ms},
+		{"the relay restarts", relayed, ends(presence.Broken), 0},
+		{"a gateway's host dies", relayed, remote(silence), 0},
+		{"a program dies behind a gateway", relayed, remote(lost), 500 * ms},
+		{"a host dies behind a gateway", relayed, remote(ends(presence.Silent)), 250 * ms},
+		{"a program dies during an election", program, func(g *trackerRig) { lost(g); g.doubt(g.now) }, 1000 * ms},
+		{"a successor adopts the lease", program, func(g *trackerRig) {
+			lost(g)
+			g.join(liveHost(presence.Hello{Lease: 1, Program: true}), time.Minute, g.now)
+		}, 0},
+		{"another announcement with the lease has ended", program, func(g *trackerRig) {
+			other := liveHost(presence.Hello{Lease: 1, Program: true})
+			g.join(other, time.Minute, g.now)
+			g.leave(other, presence.Goodbye, g.now)
+			lost(g)
+		}, 500 * ms},
+	} {
+		g := newTrackerRig(c.hello, 15*time.Second, maxFastProbedHosts)
+		g.untilMissing(10 * time.Second)
+		c.event(g)
+		if got := g.untilMissing(time.Minute); got != c.want {
+			t.Errorf("%s: missing after %v, want %v", c.name, got, c.want)
 		}
 	}
+}
+
+func TestOnlyAgentsTakeTheFastPlacesOfAgents(t *testing.T) {
+	tracker, now := newPresenceTracker(), time.Unix(1e9, 0)
+	join := func(hello presence.Hello) *trackedHost {
+		h := liveHost(hello)
+		tracker.join(h, 30*time.Second, now)
+		return h
+	}
+	var agents []*trackedHost
+	for lease := range int64(1000) {
+		join(presence.Hello{Lease: 1000 + lease, Registrar: true})
+		agents = append(agents, join(presence.Hello{Lease: lease}), join(presence.Hello{Lease: lease}))
+		if slow := agents[len(agents)-1].idle == slowProbeAfter; slow != (lease >= maxFastProbedHosts) {
+			t.Fatalf("agent %d: slow is %t", lease, slow)
+		}
+	}
+	for _, h := range agents {
+		tracker.leave(h, presence.Goodbye, now)
+	}
+	if join(presence.Hello{Lease: -1}).idle == slowProbeAfter {
+		t.Error("an agent is probed slowly after the others have left")
+	}
+}
+
+func TestMembersLearnOfEachOthersDirectRegistrars(t *testing.T) {
+	withMember(t, func(f *memberFixture) {
+		other := newPresenceTracker()
+		m := f.newMarker([]fakePeer{func(_ context.Context, q []byte) ([]byte, error) {
+			return other.sidecars.answer(q), nil
+		}})
+		ctx, cancel := context.WithCancel(f.Context())
+		defer cancel()
+		go m.tracker.sidecars.share(ctx, m.node, m.tracker.ownSidecars)
+		want := func(when string, after time.Duration, leases ...int64) {
+			f.wait(after)
+			if got := other.SidecarLeases(); !slices.Equal(got, leases) {
+				f.Errorf("%s: got %v, want %v", when, got, leases)
+			}
+		}
+
+		direct := liveHost(presence.Hello{Lease: f.keptLease(), Registrar: true})
+		proxied := liveHost(presence.Hello{Lease: f.keptLease(), Registrar: true})
+		proxied.proxied = true
+		for _, h := range []*trackedHost{
+			direct, proxied, liveHost(presence.Hello{Lease: f.keptLease(), Registrar: true, Relayed: true}),
+			liveHost(presence.Hello{Lease: f.keptLease(), Program: true}),
+		} {
+			m.tracker.join(h, testTTL, time.Now())
+		}
+		want("at first", time.Second, direct.Lease)
+		other.sidecars.answer(formatLeases(sidecarsLeft, []int64{direct.Lease}))
+		want("after the other has forgotten it", repeatSidecars+time.Second, direct.Lease)
+		m.tracker.leave(direct, presence.Goodbye, time.Now())
+		want("after a goodbye", time.Second)
+	})
 }

@@ -27,14 +27,6 @@ type tcpConn interface {
 // tcpOf returns the TCP connection below c, or nil. It looks through wrappers that have the method
 // NetConn, as *tls.Conn does.
 func tcpOf(c net.Conn) tcpConn {
-	for {
-		switch outer := c.(type) {
-		case tcpConn:
-			return outer
-		case interface{ NetConn() net.Conn }:
-			c = outer.NetConn()
-		default:
-			return nil
-		}
-	}
+	tcp, _ := find[tcpConn](c)
+	return tcp
 }

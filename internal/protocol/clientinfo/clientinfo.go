@@ -62,5 +62,9 @@ type Affinity struct {
 	Key string
 }
 
+// Quiet is an option for a presence stream. The stream gets a connection that carries only such
+// streams, and that closes in the orderly way only with the client or its process.
+type Quiet struct{ grpc.EmptyCallOption }
+
 // Timeout returns the time limit of a call whose context has no deadline.
 func Timeout(conn grpc.ClientConnInterface) time.Duration { return conn.(Conn).CallTimeout() }

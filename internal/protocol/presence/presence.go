@@ -1,70 +1,94 @@
-// Package presence is the client of the gRPC method musterpb.Presence/Hold, with which an agent
-// lets a member notice its death before its lease expires. `muster registrar` acts as an agent here.
+// Package presence implements the gRPC method musterpb.Presence/Hold, with which the holder of a lease
+// lets a member notice its death before the lease expires. Agents, registrars and programs that
+// register themselves each hold a stream.
 //
-// The agent sends a [Hello], as a google.protobuf.BytesValue, and keeps the stream open. The member
-// sends an empty message once it has accepted the stream, and again whenever it wants the
-// agent's kernel to acknowledge something. An idle stream wakes neither program. The agent says
-// goodbye by closing its side of the stream, and the member then ends it.
+// The holder sends a [Hello] and keeps the stream open. The server sends an empty message once it has
+// accepted the stream, and again whenever it wants the holder's kernel to acknowledge something. An
+// idle stream wakes neither program. The holder says goodbye by closing its side of the stream.
 //
-// Package suspicion describes what the member writes about an agent that is gone without a goodbye.
+// The first hop reports the death of a process, and the member watches the machine. An agent therefore
+// relays each stream of its clients on a stream of its own; see [Relay].
+//
+// Package suspicion describes what the member writes about a holder that is gone without a goodbye.
 // etcd answers Unimplemented.
 package presence
 
 import (
-	"context"
 	"encoding/binary"
 	"net"
-	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/emptypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
-
-	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/protocol/clientinfo"
-	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
-// A Hello is the agent's only message.
+// A Hello is the first message of a stream. That of an agent has only a lease and a port.
 type Hello struct {
 	Lease int64
-	// Port is the local port of the agent's connection. A member that sees another port is behind a
+	// Port is the local port of the sender's connection. A server that sees another port is behind a
 	// proxy, whereas address translation usually keeps the port.
 	Port uint16
-	// Registrar is set by `muster registrar`. A member counts those apart from the agents, because
-	// a host can have many. It is sent as a further byte.
+	// Registrar is set by `muster registrar`.
 	Registrar bool
+	// Program means that the lease's instances end with the holder's process. A registrar that runs a
+	// command sets it too.
+	Program bool
+	// Relayed means that the sender is an agent that speaks for a client. Port is then 0 unless that
+	// client is on the agent's machine.
+	Relayed bool
 }
 
-// minHelloSize is the size of a hello's lease and port.
-const minHelloSize = 10
+// IsAgent reports whether the holder is an agent.
+func (h Hello) IsAgent() bool { return !h.Registrar && !h.Program }
 
-// ReceiveHello reads the first message of a stream. It ignores the bytes after the fields that it
-// knows.
-func ReceiveHello(stream musterpb.Presence_HoldServer) (h Hello, err error) {
-	m, err := stream.Recv()
-	if err != nil {
-		return h, err
-	}
-	b := m.GetValue()
+// The layout of a hello is in presence.proto.
+const (
+	minHelloSize  = 10
+	fullHelloSize = 14
+)
+
+const (
+	flagRegistrar = 1 << iota
+	flagProgram
+	flagRelayed
+)
+
+// parseHello ignores the bytes after the fields that it knows.
+func parseHello(b []byte) (h Hello, err error) {
 	if len(b) < minHelloSize {
 		return h, status.Error(codes.InvalidArgument, "muster: the message is too short")
 	}
 
 	h.Lease, h.Port = int64(binary.BigEndian.Uint64(b)), binary.BigEndian.Uint16(b[8:])
 	h.Registrar = len(b) > minHelloSize && b[minHelloSize] == 1
+	if h.Registrar && len(b) >= fullHelloSize && b[11]&(flagRegistrar|flagProgram) != 0 {
+		h.Registrar, h.Program, h.Relayed = b[11]&flagRegistrar != 0, b[11]&flagProgram != 0, b[11]&flagRelayed != 0
+		h.Port = binary.BigEndian.Uint16(b[12:])
+	}
 	return h, nil
 }
 
 // Message returns h in the form in which it is sent.
 func (h Hello) Message() *wrapperspb.BytesValue {
+	var flags byte
+	for flag, set := range map[byte]bool{flagRegistrar: h.Registrar, flagProgram: h.Program, flagRelayed: h.Relayed} {
+		if set {
+			flags |= flag
+		}
+	}
+	// A member of release 0.9.0 counts every broken connection. Port 0 makes it see a proxy instead.
+	firstPort := h.Port
+	if h.Relayed || flags == flagProgram {
+		firstPort = 0
+	}
+
 	b := binary.BigEndian.AppendUint64(nil, uint64(h.Lease))
-	b = binary.BigEndian.AppendUint16(b, h.Port)
-	if h.Registrar {
+	b = binary.BigEndian.AppendUint16(b, firstPort)
+	if flags != 0 {
 		b = append(b, 1)
+	}
+	if flags&^flagRegistrar != 0 {
+		b = binary.BigEndian.AppendUint16(append(b, flags), h.Port)
 	}
 	return wrapperspb.Bytes(b)
 }
@@ -75,43 +99,4 @@ func PortOf(addr net.Addr) uint16 {
 		return tcp.AddrPort().Port()
 	}
 	return 0
-}
-
-// goodbyeTimeout limits how long an agent waits for the member to acknowledge its goodbye.
-const goodbyeTimeout = 250 * time.Millisecond
-
-// Keep holds a stream for the hello's lease until ctx ends, and then says goodbye. It fills in the port,
-// and replaces a stream that fails.
-func Keep(ctx context.Context, conn grpc.ClientConnInterface, hello Hello) {
-	backoff := retry.Jittered(50*time.Millisecond, time.Minute)
-	for ; ctx.Err() == nil; backoff.Wait(ctx) {
-		// Back off only from refusals, which come quickly. The SDK paces its own attempts to connect.
-		if began := time.Now(); hold(ctx, conn, hello) || time.Since(began) > time.Second {
-			backoff.Reset()
-		}
-	}
-}
-
-// hold holds one stream. It reports whether a member accepted the stream.
-func hold(ctx context.Context, conn grpc.ClientConnInterface, hello Hello) (welcome bool) {
-	open, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	defer cancel()
-	stop := context.AfterFunc(ctx, cancel)
-	stream, err := musterpb.NewPresenceClient(conn).Hold(clientinfo.Background(open, 0))
-	stop()
-	if err != nil {
-		return false
-	}
-	if p, ok := peer.FromContext(stream.Context()); ok { //nolint:contextcheck // only that context has the connection
-		hello.Port = PortOf(p.LocalAddr)
-	}
-	_ = stream.Send(hello.Message()) // if Send fails, RecvMsg does too
-	defer context.AfterFunc(ctx, func() {
-		_ = stream.CloseSend() // never fails
-		time.AfterFunc(goodbyeTimeout, cancel)
-	})()
-	for stream.RecvMsg(new(emptypb.Empty)) == nil {
-		welcome = true
-	}
-	return welcome
 }

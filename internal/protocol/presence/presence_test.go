@@ -8,10 +8,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 // A fakeConn opens streams by calling a function.
@@ -56,7 +54,7 @@ func TestKeepBacksOffOnlyFromRefusals(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			attempts, ended, pause := 0, time.Now(), time.Duration(0)
-			Keep(ctx, fakeConn{open: func() (grpc.ClientStream, error) {
+			keep(ctx, fakeConn{open: func() (grpc.ClientStream, error) {
 				pause = time.Since(ended)
 				if attempts++; attempts == 20 {
 					cancel()
@@ -67,7 +65,7 @@ func TestKeepBacksOffOnlyFromRefusals(t *testing.T) {
 					return nil, context.DeadlineExceeded
 				}
 				return &briefStream{messages: c.messages}, nil
-			}}, Hello{Lease: 1})
+			}}, Hello{Lease: 1}, func() {})
 			if pause < c.want/2 || pause > c.want {
 				t.Errorf("%s: paused for %v, want %v to %v", name, pause, c.want/2, c.want)
 			}
@@ -75,33 +73,27 @@ func TestKeepBacksOffOnlyFromRefusals(t *testing.T) {
 	}
 }
 
-// A helloStream receives one message.
-type helloStream struct {
-	musterpb.Presence_HoldServer
-	message string
-}
-
-func (s helloStream) Recv() (*wrapperspb.BytesValue, error) {
-	return wrapperspb.Bytes([]byte(s.message)), nil
-}
-
-func TestARegistrarsHelloExtendsAnAgents(t *testing.T) {
+func TestEachHelloExtendsAnAgents(t *testing.T) {
 	const agent = "\x00\x00\x00\x00\x00\x00\x00\x07" + "\x01\x02"
+	const portless = "\x00\x00\x00\x00\x00\x00\x00\x07" + "\x00\x00" // an older member sees a proxy
 	for message, want := range map[string]Hello{
-		agent:          {Lease: 7, Port: 258},
-		agent + "\x01": {Lease: 7, Port: 258, Registrar: true},
+		agent:                         {Lease: 7, Port: 258},
+		agent + "\x01":                {Lease: 7, Port: 258, Registrar: true},
+		agent + "\x01\x03\x01\x02":    {Lease: 7, Port: 258, Registrar: true, Program: true},
+		portless + "\x01\x02\x01\x02": {Lease: 7, Port: 258, Program: true},
+		portless + "\x01\x05\x01\x02": {Lease: 7, Port: 258, Registrar: true, Relayed: true},
 	} {
 		if got := string(want.Message().GetValue()); got != message {
 			t.Errorf("%+v is sent as %q, want %q", want, got, message)
 		}
 		for _, later := range []string{"", "\x00later"} {
-			if got, err := ReceiveHello(helloStream{message: message + later}); err != nil || got != want {
+			if got, err := parseHello([]byte(message + later)); err != nil || got != want {
 				t.Errorf("%q: got %+v, %v, want %+v", message+later, got, err, want)
 			}
 		}
 	}
 
-	if _, err := ReceiveHello(helloStream{message: agent[1:]}); err == nil {
+	if _, err := parseHello([]byte(agent[1:])); err == nil {
 		t.Error("a short message was accepted")
 	}
 }

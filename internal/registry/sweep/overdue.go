@@ -12,6 +12,7 @@ import (
 
 // A member cannot watch the connection of a host that is behind a proxy, or that has died with its
 // member. The leader therefore also marks a host as suspect when the renewal of its lease is overdue.
+// It does the same for a directly connected registrar that no member hears.
 
 // overdueAfter returns the silence after which a renewal is overdue. An agent renews after a third of
 // the TTL, and may need three seconds to connect to another member first.
@@ -52,9 +53,9 @@ func (e *excuses) follow(v *machine.View, late renewals, now time.Time) map[int6
 	return renewed
 }
 
-// overdueMarks returns the marks to write, by lease.
+// overdueMarks returns the marks to write, by lease, for the recorded hosts and for the given registrars.
 func (s *state) overdueMarks(
-	v *machine.View, late renewals, absences []journal.Absence, now time.Time,
+	v *machine.View, late renewals, sidecars []int64, absences []journal.Absence, now time.Time,
 ) map[int64]suspicion.Mark {
 	if len(late) == 0 {
 		return nil
@@ -66,16 +67,23 @@ func (s *state) overdueMarks(
 	}
 
 	marks := map[int64]suspicion.Mark{}
+	consider := func(id int64, lastSign time.Time) {
+		r, isLate := late[id]
+		if !isLate || r.Remaining == 0 || len(marks) == maxChanges {
+			return
+		}
+		silence := min(r.TTL-r.Remaining, now.Sub(lastSign))
+		if min(silence, calm, now.Sub(e.marked[id])) >= overdueAfter(r.TTL) && HoldsInstances(v, id) {
+			marks[id] = suspicion.Mark{Early: true, Overdue: true, Heard: now.Add(-silence).UTC()}
+		}
+	}
 	for _, h := range s.hosts.records {
-		r, isLate := late[h.Lease]
-		if !isLate || !h.EarlyDetection || r.Remaining == 0 || len(marks) == maxChanges {
-			continue
+		if h.EarlyDetection {
+			consider(h.Lease, h.read) // an agent that stops in an orderly way writes its record
 		}
-		// An agent that stops in an orderly way writes its record.
-		silence := min(r.TTL-r.Remaining, now.Sub(h.read))
-		if min(silence, calm, now.Sub(e.marked[h.Lease])) >= overdueAfter(r.TTL) && HoldsInstances(v, h.Lease) {
-			marks[h.Lease] = suspicion.Mark{Early: true, Overdue: true, Heard: now.Add(-silence).UTC()}
-		}
+	}
+	for _, id := range sidecars {
+		consider(id, time.Time{})
 	}
 	return marks
 }

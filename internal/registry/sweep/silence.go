@@ -5,6 +5,7 @@ import (
 	"errors"
 	"iter"
 	"maps"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -12,6 +13,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/keyspace/suspicion"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
 	"github.com/musterhq/muster/sdk"
@@ -80,9 +82,9 @@ func (s *Sweeper) removeReplaced(ctx context.Context, v *machine.View, replaced 
 	return nil
 }
 
-// lateRenewals asks the member about the leases of all recorded hosts.
+// lateRenewals asks the member about the leases of all recorded hosts and of the registrars.
 func (s *Sweeper) lateRenewals(ctx context.Context) (renewals, error) {
-	ids := make([]int64, 0, len(s.state.hosts.records))
+	ids := slices.Grow(s.sidecarLeases(), len(s.state.hosts.records))
 	for _, h := range s.state.hosts.records {
 		if h.Lost.IsZero() {
 			ids = append(ids, h.Lease)
@@ -106,7 +108,9 @@ func (s *Sweeper) markOverdue(ctx context.Context, v *machine.View, late renewal
 		return err
 	}
 
-	marks := s.state.overdueMarks(v, late, s.journal.Absences(), now)
+	sidecars := s.sidecarLeases()
+	marks := s.state.overdueMarks(v, late, sidecars, s.journal.Absences(), now)
+	s.spareHeard(ctx, marks, sidecars)
 	if len(marks) == 0 {
 		return nil
 	}
@@ -116,6 +120,28 @@ func (s *Sweeper) markOverdue(ctx context.Context, v *machine.View, late renewal
 	}
 	s.log.Info("marking the instances of hosts with overdue renewals as suspect", "hosts", len(marks))
 	return Mark(ctx, s.node, s.journal, marks)
+}
+
+func (s *Sweeper) sidecarLeases() []int64 {
+	if s.sidecars == nil {
+		return nil
+	}
+	return s.sidecars.SidecarLeases()
+}
+
+// spareHeard deletes the marks of the registrars that a member hears. They are only paused, which says
+// nothing about their programs.
+func (s *Sweeper) spareHeard(ctx context.Context, marks map[int64]suspicion.Mark, sidecars []int64) {
+	overdue := slices.DeleteFunc(sidecars, func(id int64) bool { return !marks[id].Overdue })
+	if len(overdue) == 0 {
+		return
+	}
+	unheard, _ := s.sidecars.Unheard(ctx, s.node, slices.Clone(overdue))
+	for _, id := range overdue {
+		if !slices.Contains(unheard, id) {
+			delete(marks, id)
+		}
+	}
 }
 
 // isRenewed reports whether a lease was renewed recently or has ended. No host record need name it.

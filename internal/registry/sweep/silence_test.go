@@ -3,6 +3,7 @@ package sweep
 import (
 	"context"
 	"errors"
+	"maps"
 	"path"
 	"slices"
 	"testing"
@@ -112,6 +113,35 @@ func TestOverdueRenewalMakesAHostSuspect(t *testing.T) {
 			f.wantKeys(keyspace.Kept, "")
 		})
 	}
+}
+
+// fixedSidecars says of each registrar's lease whether a member hears its holder.
+type fixedSidecars map[int64]bool
+
+func (s fixedSidecars) SidecarLeases() []int64 { return slices.Collect(maps.Keys(s)) }
+
+func (s fixedSidecars) Unheard(_ context.Context, _ Node, leases []int64) ([]int64, bool) {
+	return slices.DeleteFunc(leases, func(id int64) bool { return s[id] }), true
+}
+
+func TestOverdueRenewalMakesAnUnheardRegistrarSuspect(t *testing.T) {
+	testSilence(t, "dead, paused and relayed", func(f *fixture) {
+		dead, paused, relayed := f.lease(), f.lease(), f.lease()
+		f.register("web", "h1", dead)
+		f.register("web", "h2", paused)
+		f.register("web", "h3", relayed)
+		f.sweeper.sidecars = fixedSidecars{dead: false, paused: true}
+		f.run(5 * time.Second)
+		f.wantMarked(dead, false)
+		f.run(3 * time.Second)
+		f.wantMarked(dead, true)
+		f.wantMarked(paused, false)
+		f.wantMarked(relayed, false)
+
+		f.kept = []int64{dead}
+		f.run(time.Second)
+		f.wantMarked(dead, false)
+	})
 }
 
 func TestAnElectionDoesNotEndAnOverdueMark(t *testing.T) {

@@ -39,11 +39,21 @@ type Node interface {
 	Propose(ctx context.Context, kind machine.Kind, body []byte, user string, authRevision uint64) (machine.Result, error)
 }
 
+// Sidecars knows the registrars that connect directly to members. They have no host records.
+type Sidecars interface {
+	// SidecarLeases returns their leases.
+	SidecarLeases() []int64
+	// Unheard removes the leases whose holders are in contact with a member. It returns none, and false,
+	// if the decision must wait for a member.
+	Unheard(ctx context.Context, node Node, leases []int64) (_ []int64, decided bool)
+}
+
 // A Sweeper runs the sweep while its member is the leader.
 type Sweeper struct {
 	writer
 	log         *slog.Logger
 	registry    Registry
+	sidecars    Sidecars // may be nil
 	suspectTime time.Duration
 	limits      limits
 	successors  successors
@@ -71,11 +81,12 @@ func New(node Node, j *journal.Journal, log *slog.Logger, registry Registry, sus
 }
 
 // Mount adds the sweep to a member's background tasks.
-func Mount(cfg *server.Config, registry Registry, suspectTime time.Duration) {
+func Mount(cfg *server.Config, registry Registry, sidecars Sidecars, suspectTime time.Duration) {
 	log := cfg.Logger
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
 		local.Serving()
 		s := New(local.Insight().Node(), &local.Insight().Journal, log, registry, suspectTime)
+		s.sidecars = sidecars
 		local.Insight().AnswerWith(s.successors.answer)
 		local.Insight().OnSuccessor(s.noteSuccessor)
 		for range retry.Ticks(ctx, roundEvery) {

@@ -10,7 +10,7 @@
 //   - The first renewal of a keep-alive stream is sent on its own upstream stream. Later renewals
 //     share one stream per user (keepalive.go).
 //   - Each dispatch stream of a busy queue or topic is relayed on its own upstream stream
-//     (queue.go).
+//     (queue.go). So is each presence stream of a program or registrar (presence.go).
 //   - Serializable reads under the configured prefixes are served from a local cache (copy.go,
 //     read.go), using the permissions that the cluster last confirmed (package authcache).
 //   - Requests for /v1/inspect are forwarded over HTTP by package inspectproxy.

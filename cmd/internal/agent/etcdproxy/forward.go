@@ -72,6 +72,8 @@ func (p *Proxy) dispatch(ctx context.Context, s grpc.ServerStream, c caller) err
 		return p.serveKeepAlive(ctx, s, c)
 	case musterpb.Queue_Dispatch_FullMethodName, musterpb.Publisher_Publish_FullMethodName:
 		return p.relayDispatch(ctx, s, c, method)
+	case musterpb.Presence_Hold_FullMethodName:
+		return p.relayPresence(ctx, s, c)
 	case pb.KV_Range_FullMethodName:
 		return serveUnary(s, func(r *pb.RangeRequest) (any, error) { return p.read(ctx, c, r) })
 	case pb.Auth_Authenticate_FullMethodName:

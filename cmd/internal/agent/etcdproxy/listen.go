@@ -10,11 +10,10 @@ import (
 	"net/netip"
 	"time"
 
-	"golang.org/x/net/netutil"
-
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/base/socket"
 	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
 )
 
@@ -35,7 +34,7 @@ type Port struct {
 
 // Serve serves gRPC and HTTP on a listener. It returns immediately; Close closes the listener.
 func (p *Proxy) Serve(l net.Listener, port Port) {
-	l = netutil.LimitListener(l, maxConnections)
+	l = socket.LimitListener(l, maxConnections)
 	context.AfterFunc(p.ctx, func() { l.Close() })
 	calls, requests := p.newHandoff(l.Addr()), p.newHandoff(l.Addr())
 	// Both servers stop only when their listeners close.
@@ -107,7 +106,7 @@ func (p *Proxy) routeConn(conn net.Conn, port Port, calls, requests *handoff) {
 // ends.
 func peek(conn net.Conn, n int) (*clientConn, string) {
 	c := &clientConn{Conn: conn, reader: bufio.NewReaderSize(conn, n), addr: clientAddr{Addr: conn.RemoteAddr()}}
-	c.addr.called = conn.LocalAddr()
+	c.addr.conn, c.addr.called = conn, conn.LocalAddr()
 	from, _ := netip.ParseAddrPort(conn.RemoteAddr().String())
 	c.addr.local = conn.LocalAddr().Network() == "unix" || from.Addr().Unmap().IsLoopback()
 	first, _ := c.reader.Peek(n)
@@ -128,6 +127,7 @@ func (c *clientConn) RemoteAddr() net.Addr       { return c.addr }
 // connection to get the name in the client's certificate.
 type clientAddr struct {
 	net.Addr
+	conn       net.Conn
 	called     net.Addr // the proxy's end of the connection
 	commonName string
 	tls        *tls.Conn // nil for plain text

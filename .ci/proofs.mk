@@ -143,6 +143,10 @@ packet-loss: build ## Check that 2 % packet loss and busy CPUs take no instance 
 	GO=$(GO) .ci/install incidents
 	PATH=$$PATH:/usr/sbin $(GO) test ./internal/test/incidents -run TestPacketLoss -v -count=1 -timeout 0 -args -packet-loss=$(call time-or,30m)
 
+programs: ## Check that starved CPUs and a dead gateway make no healthy program suspect; needs root (PROGRAMS=2000 TIME=1m)
+	PATH=$$PATH:/usr/sbin $(GO) test ./internal/test/programs -run TestOnlyDeadPrograms -v -count=1 -timeout 30m -args \
+	  -programs=$(or $(PROGRAMS),2000) -starve=$(call time-or,1m)
+
 load-balancer: build ## Check what a site behind HAProxy loses when its member fails; needs root and takes 2 minutes (MUSTER=path)
 	GO=$(GO) .ci/install incidents
 	MUSTER_E2E_BINARY=$(abspath $(MUSTER)) $(GO) test ./internal/test/incidents -run TestLoadBalancer -v -count=1 -parallel 6 -args -load-balancer

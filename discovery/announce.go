@@ -313,7 +313,7 @@ func (a *Announcement) register(ctx context.Context) (s *sdk.Session, rev int64,
 		return nil, 0, err
 	}
 	// The stream outlasts the record, in case the process dies during Close.
-	hello := presence.Hello{Lease: int64(s.Lease()), Program: true}
+	hello := presence.Hello{Lease: s.Lease(), Program: true}
 	a.presence.Follow(context.WithoutCancel(a.ctx), a.client.Conn(), hello)
 
 	a.mu.Lock()

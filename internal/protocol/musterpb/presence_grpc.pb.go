@@ -28,19 +28,27 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Presence lets a member notice that an agent has died before its lease expires. Only members serve
-// it.
+// Presence lets a member notice that the holder of a lease has died before the lease expires. Members
+// serve it, and agents relay it for registrars and programs.
 type PresenceClient interface {
 	// Hold stays open for as long as the holder of a lease is alive. The caller must be allowed to
 	// renew the lease, and gets NOT_FOUND if the member does not know it.
 	//
-	// The client sends one message, whose value is not protobuf. It has the lease's ID (8 bytes) and
-	// the local TCP port of the client's connection (2 bytes), both big-endian. The member ignores
-	// further bytes. If it sees another port, it concludes that there is a proxy in between.
+	// The value of the client's first message is not protobuf. It has these big-endian fields, of which
+	// an agent sends the first two. The server ignores further bytes.
 	//
-	// The member sends a message once it has accepted the stream, and again whenever it wants the
+	//   - 8 bytes: the lease's ID.
+	//   - 2 bytes: the local TCP port of the client's connection. A server that sees another port
+	//     concludes that there is a proxy in between.
+	//   - 1 byte: 1. A registrar's message may end here.
+	//   - 1 byte: the sum of 1 for a registrar, 2 if the instances end with the holder's process, and 4
+	//     if an agent relays the stream.
+	//   - 2 bytes: the port, which replaces the earlier one.
+	//
+	// The server sends a message once it has accepted the stream, and again whenever it wants the
 	// client's kernel to acknowledge something. The client says goodbye by closing its side of the
-	// stream. If it disappears without a goodbye, the members may mark its lease as suspect.
+	// stream. If it disappears without a goodbye, the members may mark its lease as suspect. A relay
+	// reports that with a second message, whose value is "lost" for a process and "silent" for a machine.
 	Hold(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[wrapperspb.BytesValue, emptypb.Empty], error)
 }
 
@@ -69,19 +77,27 @@ type Presence_HoldClient = grpc.BidiStreamingClient[wrapperspb.BytesValue, empty
 // All implementations should embed UnimplementedPresenceServer
 // for forward compatibility.
 //
-// Presence lets a member notice that an agent has died before its lease expires. Only members serve
-// it.
+// Presence lets a member notice that the holder of a lease has died before the lease expires. Members
+// serve it, and agents relay it for registrars and programs.
 type PresenceServer interface {
 	// Hold stays open for as long as the holder of a lease is alive. The caller must be allowed to
 	// renew the lease, and gets NOT_FOUND if the member does not know it.
 	//
-	// The client sends one message, whose value is not protobuf. It has the lease's ID (8 bytes) and
-	// the local TCP port of the client's connection (2 bytes), both big-endian. The member ignores
-	// further bytes. If it sees another port, it concludes that there is a proxy in between.
+	// The value of the client's first message is not protobuf. It has these big-endian fields, of which
+	// an agent sends the first two. The server ignores further bytes.
 	//
-	// The member sends a message once it has accepted the stream, and again whenever it wants the
+	//   - 8 bytes: the lease's ID.
+	//   - 2 bytes: the local TCP port of the client's connection. A server that sees another port
+	//     concludes that there is a proxy in between.
+	//   - 1 byte: 1. A registrar's message may end here.
+	//   - 1 byte: the sum of 1 for a registrar, 2 if the instances end with the holder's process, and 4
+	//     if an agent relays the stream.
+	//   - 2 bytes: the port, which replaces the earlier one.
+	//
+	// The server sends a message once it has accepted the stream, and again whenever it wants the
 	// client's kernel to acknowledge something. The client says goodbye by closing its side of the
-	// stream. If it disappears without a goodbye, the members may mark its lease as suspect.
+	// stream. If it disappears without a goodbye, the members may mark its lease as suspect. A relay
+	// reports that with a second message, whose value is "lost" for a process and "silent" for a machine.
 	Hold(grpc.BidiStreamingServer[wrapperspb.BytesValue, emptypb.Empty]) error
 }
 

@@ -208,7 +208,9 @@ func TestMembersLearnOfEachOthersDirectRegistrars(t *testing.T) {
 		defer cancel()
 		go m.tracker.sidecars.share(ctx, m.node, m.tracker.ownSidecars)
 		want := func(when string, after time.Duration, leases ...int64) {
-			f.wait(after)
+			for range after / time.Second {
+				f.wait(time.Second)
+			}
 			if got := other.SidecarLeases(); !slices.Equal(got, leases) {
 				f.Errorf("%s: got %v, want %v", when, got, leases)
 			}

@@ -123,7 +123,8 @@ func (t *presenceTracker) remove(h *trackedHost) {
 	}
 
 	// Leave the slice unchanged, because check may be iterating over it.
-	if t.hosts[h.Lease] = slices.Concat(same[:i], same[i+1:]); len(same) == 1 {
+	t.hosts[h.Lease] = slices.Concat(same[:i], same[i+1:])
+	if len(same) == 1 {
 		delete(t.hosts, h.Lease)
 	}
 	if h.IsAgent() {

@@ -259,6 +259,8 @@ type RegistrarConfig struct {
 	AnyEndpoints   bool
 	MetricsListen  string // empty if no metrics are served
 	EarlyDetection bool
+	// RunsCommand means that the services are those of a child process, which usually dies with this one.
+	RunsCommand bool
 	// Probe is [registrar.Options.Probe].
 	Probe func(context.Context, registry.Check) probe.Result
 }
@@ -273,7 +275,7 @@ func OpenRegistrar(
 ) (r *registrar.Registrar, stop func() error, err error) {
 	p := &registrarPart{beforeRegistering: before, probe: cfg.Probe}
 	metrics := new(metricsPart)
-	c := newConfig(metrics, p, new(aliasPart), new(presencePart))
+	c := newConfig(metrics, p, new(aliasPart), &presencePart{runsCommand: cfg.RunsCommand})
 	metrics.listen, c.EarlyDetection = cfg.MetricsListen, cfg.EarlyDetection
 	p.cfg, c.node, c.enroll.stored, c.enroll.anyEndpoints = cfg.Config, cfg.Node.Name, cfg.Identity, cfg.AnyEndpoints
 	c.useStore(cfg.Store)

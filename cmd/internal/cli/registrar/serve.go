@@ -59,6 +59,7 @@ func keepRegistered(ctx context.Context, s service) error {
 		}
 		return err
 	}
+	s.cfg.RunsCommand = len(s.command) > 0
 	reg, closeAgent, err := agent.OpenRegistrar(enrolling, s.cfg, s.logger, start)
 	l := shutdown{reg: reg, cmd: cmd, policy: s.stop, signals: signals, logger: s.logger, timeout: s.cfg.Drain.Timeout}
 	if err != nil {

@@ -7,6 +7,8 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -18,6 +20,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/must"
 	lib "github.com/musterhq/muster/registrar"
 )
@@ -87,4 +90,21 @@ func TestTheSidecarRunsGRPCAndTLSChecks(t *testing.T) {
 	w.await(t, "h1-web=PASSING", waitTimeout)
 	status.Shutdown()
 	w.await(t, "h1-web=CRITICAL", waitTimeout)
+}
+
+func TestTheReaperLeavesAnExecCheckItsResult(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	w := watch(t, s)
+	runs := filepath.Join(t.TempDir(), "runs")
+	p := launch(t, "init", webArgs(s, "--check-interval=100ms", "--check", "exec:echo >> "+runs+"; exit 1",
+		"--fall=1", "--", "sh", "-c", "while :; do (true &); sleep 0.05; done")...)
+	w.await(t, "h1-web=WARNING", waitTimeout)
+
+	cluster.Eventually(t, waitTimeout, 50*time.Millisecond, "the check has run 20 times", func() bool {
+		return len(must.Get(os.ReadFile(runs))) >= 20
+	})
+	if p.printed("no child processes") {
+		t.Error("the check lost its exit status")
+	}
 }

@@ -55,8 +55,8 @@ func WithDrainDelay(d time.Duration) ServeOption {
 // The listener becomes the instance's first endpoint, named http, https or grpc. One that listens
 // on all addresses gets Announce's default address. An HTTP server uses TLS if it has a TLSConfig,
 // or if l comes from crypto/tls. To register another name, address or port, list an endpoint in
-// in.Endpoints. It stands for the listener if its name and port are not both different from the
-// listener's, and Serve fills in its empty fields. Other endpoints are registered as well.
+// in.Endpoints. If its name or its port is empty or the listener's, it stands for the listener, and
+// Serve fills in its empty fields. Other endpoints are registered as well.
 //
 // When ctx ends, Serve stops without losing a request, and returns nil:
 //
@@ -78,7 +78,7 @@ func Serve(ctx context.Context, c *sdk.Client, in Instance, l net.Listener, srv 
 		s.instance.DNSTTLHint = registry.DNSTTLHint(*s.delay)
 	}
 
-	server, err := adapt(srv, l)
+	server, err := adapt(ctx, srv, l)
 	if err == nil {
 		s.instance.Endpoints, err = withListener(in.Endpoints, server.protocol(), l.Addr())
 	}

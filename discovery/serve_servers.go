@@ -26,10 +26,10 @@ type server interface {
 	shutDown(ctx context.Context) bool
 }
 
-func adapt(srv Server, l net.Listener) (server, error) {
+func adapt(ctx context.Context, srv Server, l net.Listener) (server, error) {
 	switch srv := srv.(type) {
 	case *http.Server:
-		return newHTTPServer(srv, l)
+		return newHTTPServer(ctx, srv, l)
 	case gracefulServer:
 		return grpcServer{srv, l}, nil
 	}
@@ -99,7 +99,7 @@ type httpServer struct {
 // connKey is the context key of a request's net.Conn.
 type connKey struct{}
 
-func newHTTPServer(srv *http.Server, l net.Listener) (server, error) {
+func newHTTPServer(ctx context.Context, srv *http.Server, l net.Listener) (server, error) {
 	h := &httpServer{srv: srv, listener: l, handler: srv.Handler, resumed: make(chan struct{})}
 	h.secure = reflect.TypeOf(l) == reflect.TypeOf(tls.NewListener(nil, nil))
 	if c := srv.TLSConfig; c != nil && !h.secure {
@@ -111,7 +111,7 @@ func newHTTPServer(srv *http.Server, l net.Listener) (server, error) {
 	if h.handler == nil {
 		h.handler = http.DefaultServeMux
 	}
-	h.aborted, h.abort = context.WithCancel(context.Background())
+	h.aborted, h.abort = context.WithCancel(context.WithoutCancel(ctx))
 
 	connContext := srv.ConnContext
 	srv.Handler = h

@@ -20,7 +20,9 @@ const (
 	goodbyeTimeout = 250 * time.Millisecond
 	// welcomeTimeout limits [Keeper.Await].
 	welcomeTimeout = 500 * time.Millisecond
-	maxBackoff     = time.Minute
+	// relayRetry is the pause after a relay has reported that it reaches no member.
+	relayRetry = time.Second
+	maxBackoff = time.Minute
 )
 
 // A Keeper holds a stream for one lease at a time. The zero value holds none. It is not safe for
@@ -78,6 +80,10 @@ func keep(ctx context.Context, conn grpc.ClientConnInterface, hello Hello, answe
 			backoff.Raise(maxBackoff)
 		} else if welcome || time.Since(began) > time.Second {
 			backoff.Reset()
+		} else if code == codes.Unavailable && !hello.IsAgent() {
+			// A relay without a member refuses at once. Only a new stream ends a suspicion.
+			backoff.Reset()
+			backoff.Raise(relayRetry)
 		}
 	}
 }

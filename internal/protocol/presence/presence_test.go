@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/base/retry"
 )
@@ -43,12 +45,14 @@ func TestKeepBacksOffOnlyFromRefusals(t *testing.T) {
 	const first = 50 * time.Millisecond
 	for name, c := range map[string]struct {
 		outage   time.Duration // if not 0, each attempt fails after this time
+		err      error         // if not nil, each attempt fails with it at once
 		messages int
 		want     time.Duration // the last pause, which jitter shortens by up to a half
 	}{
-		"refused":              {want: time.Minute},
-		"accepted, then ended": {messages: 1, want: first},
-		"unreachable":          {outage: 5 * time.Second, want: first},
+		"refused":                  {want: time.Minute},
+		"accepted, then ended":     {messages: 1, want: first},
+		"a relay without a member": {err: status.Error(codes.Unavailable, ""), want: relayRetry},
+		"unreachable":              {outage: 5 * time.Second, want: first},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
@@ -64,8 +68,8 @@ func TestKeepBacksOffOnlyFromRefusals(t *testing.T) {
 				if c.outage > 0 {
 					return nil, context.DeadlineExceeded
 				}
-				return &briefStream{messages: c.messages}, nil
-			}}, Hello{Lease: 1}, func() {})
+				return &briefStream{messages: c.messages}, c.err
+			}}, Hello{Lease: 1, Program: true}, func() {})
 			if pause < c.want/2 || pause > c.want {
 				t.Errorf("%s: paused for %v, want %v to %v", name, pause, c.want/2, c.want)
 			}

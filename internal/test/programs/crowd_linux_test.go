@@ -22,7 +22,7 @@ func TestOnlyDeadProgramsOfACrowdBecomeSuspect(t *testing.T) {
 	if *crowd == 0 {
 		t.Skip("run `make programs`")
 	}
-	if !cluster.Sandbox(t, fmt.Sprint("-programs=", *crowd), "-starve="+starve.String()) {
+	if !cluster.Sandbox(t, "-test.v", fmt.Sprint("-programs=", *crowd), "-starve="+starve.String()) {
 		return
 	}
 	const agentHost, gatewayHost, remoteHost, doomedHost = 1, 2, 3, 4

@@ -89,7 +89,7 @@ func TestSidecarsBecomeSuspectBehindAnAgentAndWithTheirMember(t *testing.T) {
 	sidecar("healthy", c.Members[0].Client)
 	relayed, orphan := sidecar("relayed", agent), sidecar("orphan", c.Members[2].Client)
 	o.awaitInstances(t, 3)
-	awaitStreams(t, c.Members[0], 2)
+	awaitStreams(t, c.Members[0], 3) // with that of the agent
 	awaitStreams(t, c.Members[2], 1)
 
 	relayed.Kill()

@@ -2,6 +2,7 @@ package programs
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"log"
 	"os"
@@ -34,6 +35,7 @@ var muster string
 
 func TestMain(m *testing.M) {
 	if os.Getenv(programEnv) == "" {
+		flag.Parse()
 		os.Exit(cluster.Suite{M: m, Binary: &muster}.Run())
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)

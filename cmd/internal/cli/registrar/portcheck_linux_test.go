@@ -8,7 +8,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
@@ -56,7 +58,9 @@ func TestACommandGetsTrafficOnlyWhileItListens(t *testing.T) {
 			args = append(args, strings.Fields(strings.Replace(c.listens, "PORT", port, 1))...)
 			p := launch(t, "registrar", append(args, c.first)...)
 			p.await(t, "toggler runs")
-			p.await(t, "nothing listens on port "+port)
+			cluster.Eventually(t, waitTimeout, 20*time.Millisecond, "the port is found closed", func() bool {
+				return p.printed("nothing listens on port " + port)
+			})
 			w.await(t, "h1-web=STARTING", waitTimeout)
 			for _, want := range []string{"PASSING", "CRITICAL", "PASSING"} {
 				p.signal(t, syscall.SIGHUP)

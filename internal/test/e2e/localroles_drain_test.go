@@ -16,6 +16,7 @@ func TestAnEnrolledAgentDrainsASidecarThatNamesNoNode(t *testing.T) {
 
 	h.control(t, "drain")
 	awaitAddresses(t, h.dns, webName)
+	wantText(t, c.Ctl(t, "node", "resume", "h1"), "muster agent drain --cancel")
 	c.run(t, "node drain h1 --for 1h", "node resume h1")
 	h.control(t, "drain", "--cancel")
 	awaitAddresses(t, h.dns, webName, "10.0.0.7", "10.0.0.8")

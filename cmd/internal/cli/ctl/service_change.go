@@ -231,6 +231,8 @@ func invalidAsUsage(err error) error {
 
 func resumeChange(r registry.Resumption) change {
 	switch {
+	case len(r.Remaining) > 0 && r.Remaining[0].IsAgentDrain():
+		return change{summary: "still drained by its agent; on the host, run 'muster agent drain --cancel'"}
 	case r.Rev == 0:
 		return change{summary: "nothing was decided"}
 	case len(r.Remaining) > 0:

@@ -180,17 +180,19 @@ func TestSignalsWhileNoCommandRuns(t *testing.T) {
 		{plain, quickSidecar + "b", "", instances, "/b/", syscall.SIGHUP, "0"},
 		{nohup, "ctl lock c", "", "ctl get --prefix --keys-only c/", "c/", syscall.SIGQUIT, "0"},
 		{plain, "ctl elect d me", "", "ctl get --prefix --keys-only d/", "d/", syscall.SIGHUP, "0"},
-		{plain, "ctl lock e", "-- true", count + "e/", `"Count" : 2`, syscall.SIGQUIT, "143"},
+		{nohup, "ctl lock e", "-- true", count + "e/", `"Count" : 2`, syscall.SIGQUIT, "143"},
 		{plain, "ctl elect f", "-- true", count + "f/", `"Count" : 2`, syscall.SIGQUIT, "143"},
-		{plain, "ctl queue take g --forever", "-- true", "ctl queue stats g", "consumers: 1", syscall.SIGQUIT, "0"},
+		{nohup, "ctl queue take g --forever", "-- true", "ctl queue stats g", "consumers: 1", syscall.SIGQUIT, "0"},
+		{plain, "ctl lock h", "-- true", count + "h/", `"Count" : 2`, syscall.SIGHUP, "129"},
+		{plain, "ctl queue take i --forever", "-- true", "ctl queue stats i", "consumers: 1", syscall.SIGHUP, "0"},
 	} {
 		t.Run(c.args, func(t *testing.T) {
 			t.Parallel()
 			r := &signalRun{t: t, endpoint: endpoint}
-			if c.status == "143" { // a waiter
+			if c.status != "0" { // a waiter
 				holder := &signalRun{t: t, endpoint: endpoint}
 				holder.start(plain, "ctl lock "+strings.Fields(c.args)[2], "")
-				holder.await(`[ef]/\w+`)
+				holder.await(`[efh]/\w+`)
 			}
 			r.start(c.in, c.args, c.command)
 			present := func() bool { return strings.Contains(r.run(c.query), c.shows) }
@@ -212,6 +214,80 @@ func TestSignalsWhileNoCommandRuns(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestSIGHUPCostsAWorkerNoItem(t *testing.T) {
+	t.Parallel()
+	endpoint := cluster.Start(t, 1).Endpoints()[0]
+	plain, terminal := signalSetting{line: "%s"}, signalSetting{line: "%s", terminal: true, shell: true}
+	const wait = `echo started; while :; do sleep 0.05; done`
+
+	for name, c := range map[string]struct {
+		in  signalSetting
+		job string
+	}{
+		"dies":            {plain, wait},
+		"exits-with-0":    {plain, `trap "exit 0" HUP; ` + wait},
+		"exits-later":     {plain, `trap "sleep 1.5; exit 0" HUP; ` + wait},
+		"dies-with-nohup": {signalSetting{line: "nohup %s"}, wait},
+		"loses-terminal":  {terminal, `trap "" HUP; ` + wait},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := &signalRun{t: t, endpoint: endpoint}
+			r.run("ctl queue put " + name + " item")
+			take := "ctl queue take " + name + " --max-attempts 1 --ttl 60"
+			r.start(c.in, take+" --forever", "-- env --default-signal sh -c '"+c.job+"'")
+			r.await(`started\s`)
+
+			if c.in.terminal {
+				r.endSession()
+			} else {
+				r.signal(syscall.SIGHUP)
+			}
+			r.eventually("no worker", func() bool { return !isRunning(r.owner) })
+			if got := r.run(take + " --no-wait -w json"); !strings.Contains(got, `"attempts":1`) {
+				t.Errorf("got %s, want the item's first attempt", got)
+			}
+		})
+	}
+}
+
+// Like Node.js, the command does not keep the signals ignored that it inherits.
+func TestNohupKeepsTheEndOfTheSessionFromTheCommand(t *testing.T) {
+	t.Parallel()
+	endpoint := cluster.Start(t, 1).Endpoints()[0]
+	const command = `-- env --default-signal sh -c 'echo $$ >pid; exec sleep 60'`
+	nohup := signalSetting{line: `(trap "" HUP; %s </dev/null) &`, terminal: true, shell: true} // keeps the output
+
+	for _, args := range []string{quickSidecar, "ctl lock "} {
+		t.Run(args[:3], func(t *testing.T) {
+			t.Parallel()
+			r := &signalRun{t: t, endpoint: endpoint}
+			r.start(nohup, args+"kept", command)
+			var pid int
+			r.eventually("a command", func() bool {
+				text, _ := os.ReadFile(filepath.Join(r.dir, "pid"))
+				pid, _ = strconv.Atoi(strings.TrimSpace(string(text)))
+				return pid != 0
+			})
+
+			r.endSession()
+			<-time.After(2 * time.Second) // nothing must happen
+			if !isRunning(pid) {
+				t.Fatal("the command ended with the session")
+			}
+			r.eventually("an explicit SIGHUP to arrive", func() bool {
+				syscall.Kill(r.owner, syscall.SIGHUP)
+				return !isRunning(pid)
+			})
+		})
+	}
+}
+
+func isRunning(pid int) bool {
+	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	return err == nil && !strings.Contains(string(stat), ") Z ")
 }
 
 func TestTheTerminalSurvivesAnyEndOfTheCommand(t *testing.T) {
@@ -316,6 +392,13 @@ func killSession(session int) {
 }
 
 func (r *signalRun) signal(s syscall.Signal) { shared.Do(r.t, syscall.Kill(r.owner, s)) }
+
+// endSession makes the shell send SIGHUP to its jobs, and exit.
+func (r *signalRun) endSession() {
+	shell, err := unix.Getsid(r.owner)
+	shared.Do(r.t, err)
+	shared.Do(r.t, syscall.Kill(shell, syscall.SIGHUP))
+}
 
 func (r *signalRun) press(keys string) {
 	_, err := r.keyboard.WriteString(keys)

@@ -27,7 +27,7 @@ Ctrl-C, then resign. With -l, print each new leader instead.
 
 With COMMAND, run it while leader. If the leadership is lost, stop COMMAND and campaign again. When
 COMMAND exits by itself, resign and exit with its exit code. COMMAND gets the same environment,
-input and signals as under 'muster ctl lock'.
+input and signals as under 'muster ctl lock', but a standby ignores SIGHUP.
 
 With COMMAND, VALUE defaults to the host's name. A single word after '--' is the VALUE if it begins
 with a dash, or if the program runs under the name etcdctl.`,
@@ -35,7 +35,7 @@ with a dash, or if the program runs under the name etcdctl.`,
   muster ctl elect scheduler --ttl 10 -- ./scheduler
   muster ctl elect primary -l`,
 		RunE: g.runPrinting(getResult{}, func(ctx context.Context, v *invocation, args []string) error {
-			h := &holder{invocation: v}
+			h := &holder{invocation: v, signals: signalPolicy{standby: true}}
 			dash := v.cmd.ArgsLenAtDash()
 			if dash == 2 {
 				args, h.argv = args[:dash], args[dash:]

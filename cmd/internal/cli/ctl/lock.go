@@ -46,8 +46,8 @@ resource can reject earlier holders. MUSTER_LOCK_TOKEN is the same token with it
 If the lease cannot be renewed, COMMAND and its descendants get SIGTERM and then SIGKILL before
 another client can acquire the lock. They get the same signals if the lock's key is deleted, and
 SIGKILL if this process is killed. SIGINT and SIGTERM are passed on to them, and a second signal
-kills them. SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 are forwarded. A waiter treats SIGQUIT as SIGTERM,
-and ignores the other three. Processes that COMMAND leaves behind when it exits by itself keep
+kills them. SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 are forwarded. A waiter exits on SIGQUIT, and on
+SIGHUP unless under nohup. Processes that COMMAND leaves behind when it exits by itself keep
 running.
 
 COMMAND inherits standard input. If it has flags, put '--' before it.`,

@@ -52,7 +52,8 @@ On SIGINT or SIGTERM, a running COMMAND may finish for --grace-period, or until 
 then gets the same signals as under 'muster ctl lock'. After a signal, even one from systemd or a
 terminal, the item is returned to the queue whatever the exit code; see --trust-exit-code. That
 attempt is not counted, nor is one in which COMMAND cannot be started. SIGQUIT counts as SIGTERM.
-SIGHUP, SIGUSR1 and SIGUSR2 are forwarded to a running COMMAND, and do not stop the worker.
+SIGHUP, SIGUSR1 and SIGUSR2 are forwarded to a running COMMAND. Unless under nohup, SIGHUP also
+stops the worker, once COMMAND has exited.
 
 Docker kills a container 10 s after SIGTERM, so the default leaves COMMAND 2 s to clean up. Set
 --grace-period to your supervisor's stop timeout minus the clean-up time, with a second to spare.

@@ -87,15 +87,19 @@ func (p *signalPolicy) catch(ctx context.Context, command []string) (_ context.C
 	if !p.worker {
 		forwarded = append(forwarded, syscall.SIGQUIT)
 	}
-	r := &signalRouter{relay: proctree.NewRelay(nil, forwarded...)}
-	p.router = r
+	r := &signalRouter{relay: proctree.NewRelay(nil, forwarded...), interrupt: interrupt, standby: p.standby}
+	p.router, r.hangUps = r, make(chan os.Signal, 1)
+	if p.worker && !r.relay.Nohup {
+		signal.Notify(r.hangUps, syscall.SIGHUP)
+	}
 
-	done, onTerminal := make(chan struct{}), hasTerminal()
+	done, onTerminal := make(chan struct{}), proctree.HasTerminal()
 	var routing sync.WaitGroup
-	routing.Go(func() { r.run(done, onTerminal && !r.relay.Nohup, interrupt) })
+	routing.Go(func() { r.run(done, onTerminal) })
 	return ctx, func() {
 		close(done)
 		routing.Wait()
+		signal.Stop(r.hangUps)
 		r.relay.Stop()
 		stopCatching()
 		interrupt(nil)
@@ -104,23 +108,38 @@ func (p *signalPolicy) catch(ctx context.Context, command []string) (_ context.C
 
 // A signalRouter passes the signals that do not stop a job to the job that is running.
 type signalRouter struct {
-	relay *proctree.Relay
-	job   atomic.Pointer[chan syscall.Signal] // nil while no job runs
+	relay     *proctree.Relay
+	interrupt context.CancelCauseFunc
+	standby   bool
+	hangUps   chan os.Signal                      // never read; see hungUp
+	job       atomic.Pointer[chan syscall.Signal] // nil while no job runs
 }
 
-// attach returns the signals for a job, until detach is called.
+// hungUp reports whether this is a worker that has received SIGHUP, other than under nohup. Unlike the
+// relay's signals, that is known as soon as a job that got the same signal has exited.
+func (r *signalRouter) hungUp() bool { return len(r.hangUps) > 0 }
+
+// attach returns the signals for a job, until detach is called. SIGKILL means that the terminal has
+// closed.
 func (r *signalRouter) attach() (_ <-chan syscall.Signal, detach func()) {
 	signals := make(chan syscall.Signal, 16)
 	r.job.Store(&signals)
-	return signals, func() { r.job.Store(nil) }
+	return signals, func() {
+		r.job.Store(nil)
+		if r.hungUp() {
+			r.interrupt(signaled{syscall.SIGHUP})
+		}
+	}
 }
 
-// run routes signals until done is closed. While no job runs, SIGQUIT counts as SIGTERM, and the
-// others are dropped, so that a reload of all hosts spares those that wait.
-func (r *signalRouter) run(done <-chan struct{}, endsWithTerminal bool, interrupt context.CancelCauseFunc) {
-	exitIfHungUp := func() {
-		if endsWithTerminal && !hasTerminal() {
-			os.Exit(128 + int(syscall.SIGHUP)) // the guard kills the job
+// run routes signals until done is closed. While no job runs, SIGQUIT counts as SIGTERM. SIGHUP then
+// stops ctl too: it may mean that the user has left, although the terminal is still open, as when a
+// nested shell ends.
+func (r *signalRouter) run(done <-chan struct{}, onTerminal bool) {
+	endIfClosed := func() {
+		if onTerminal && !proctree.HasTerminal() {
+			r.interrupt(signaled{syscall.SIGHUP})
+			r.send(syscall.SIGKILL)
 		}
 	}
 
@@ -130,26 +149,34 @@ func (r *signalRouter) run(done <-chan struct{}, endsWithTerminal bool, interrup
 		case <-done:
 			return
 		case <-checkAgain:
-			exitIfHungUp()
+			endIfClosed()
 		case received := <-r.relay.C:
 			s, _ := received.(syscall.Signal)
-			if s == syscall.SIGHUP {
-				exitIfHungUp()
+			hangUp := s == syscall.SIGHUP && !r.relay.Nohup
+			if hangUp {
+				endIfClosed()
 				checkAgain = time.After(hangUpTime)
 			}
-			if job := r.job.Load(); job != nil {
-				select {
-				case *job <- s:
-				default: // the job is ending
-				}
-			} else if s == syscall.SIGQUIT {
-				interrupt(signaled{syscall.SIGTERM})
+			switch {
+			case r.send(s):
+			case s == syscall.SIGQUIT:
+				r.interrupt(signaled{syscall.SIGTERM})
+			case hangUp && !r.standby:
+				r.interrupt(signaled{syscall.SIGHUP})
 			}
 		}
 	}
 }
 
-func hasTerminal() bool {
-	tty, err := os.Open("/dev/tty")
-	return err == nil && tty.Close() == nil
+// send passes s to the running job, and reports whether there is one.
+func (r *signalRouter) send(s syscall.Signal) bool {
+	job := r.job.Load()
+	if job == nil {
+		return false
+	}
+	select {
+	case *job <- s:
+	default: // the job is ending
+	}
+	return true
 }

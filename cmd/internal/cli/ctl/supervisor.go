@@ -51,6 +51,7 @@ type signalPolicy struct {
 	grace         time.Duration // how long a stop signal is held back
 	trustExitCode bool
 	worker        bool          // the subcommand runs a job for each unit of work
+	standby       bool          // SIGHUP does not end the wait, so that all hosts can be reloaded
 	router        *signalRouter // set by catch
 }
 
@@ -87,6 +88,8 @@ type supervisor struct {
 	graceOver   <-chan time.Time // nil unless it is being held back
 	passedOn    bool
 	forwardedAt time.Time // when the job last got a signal that need not stop it
+	reloaded    bool      // one of those signals was SIGHUP
+	hungUp      bool      // the worker's job may have ended of SIGHUP
 	failed      error     // if set, replaces the command's result
 	kill        <-chan time.Time
 }
@@ -129,8 +132,7 @@ func (v *invocation) supervise(ctx, held context.Context, cmd *exec.Cmd, p signa
 		case <-s.graceOver:
 			s.passOn()
 		case sig := <-forwards:
-			s.forwardedAt = time.Now()
-			s.tree.Forward(sig)
+			s.forward(sig)
 		case <-lost:
 			lost = nil
 			s.checkSession()
@@ -148,6 +150,8 @@ func (v *invocation) supervise(ctx, held context.Context, cmd *exec.Cmd, p signa
 			if s.graceOver != nil && (s.exit.Signalled || s.exit.Signal != 0) {
 				s.passOn()
 			}
+			diedOfReload := s.reloaded && s.exit.Code == 128+int(syscall.SIGHUP) // possible under nohup too
+			s.hungUp = s.router.hungUp() || (s.worker && diedOfReload)
 			gone = s.tree.Gone()
 			if !s.endOrphans() {
 				s.tree.Release()
@@ -156,9 +160,23 @@ func (v *invocation) supervise(ctx, held context.Context, cmd *exec.Cmd, p signa
 			}
 		case <-gone:
 			err := s.result()
-			return s.passedOn && (err != nil || !s.trustExitCode), err
+			if s.hungUp {
+				s.router.interrupt(signaled{syscall.SIGHUP})
+			}
+			return (s.passedOn || s.hungUp) && (err != nil || !s.trustExitCode), err
 		}
 	}
+}
+
+// forward handles a signal from the router.
+func (s *supervisor) forward(sig syscall.Signal) {
+	if sig == syscall.SIGKILL {
+		s.passedOn, s.failed = true, signaled{syscall.SIGHUP}
+		s.tree.Signal(sig)
+		return
+	}
+	s.forwardedAt, s.reloaded = time.Now(), s.reloaded || sig == syscall.SIGHUP
+	s.tree.Forward(sig)
 }
 
 // stop handles a signal that ctl has received. The first begins the grace period, and a later one
@@ -231,7 +249,7 @@ func (s *supervisor) endOrphans() bool {
 	case s.kill != nil: // after a second signal
 	case s.passedOn:
 		s.kill = time.After(orphanGrace)
-	case s.exit.Signal != 0, time.Since(s.forwardedAt) < proctree.ReactionTime:
+	case s.exit.Signal != 0, s.hungUp, time.Since(s.forwardedAt) < proctree.ReactionTime:
 		s.terminate(orphanGrace)
 	default:
 		return false

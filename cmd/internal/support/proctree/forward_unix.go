@@ -11,9 +11,7 @@ import (
 	"github.com/musterhq/muster/cmd/internal/support/procinfo"
 )
 
-func reloadSignals() []os.Signal {
-	return []os.Signal{syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2}
-}
+func userSignals() []os.Signal { return []os.Signal{syscall.SIGUSR1, syscall.SIGUSR2} }
 
 // A Job is a running command and the processes that belong to it.
 type Job struct {

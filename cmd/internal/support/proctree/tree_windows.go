@@ -34,7 +34,7 @@ func (*Relay) Start(cmd *exec.Cmd, onTerminal, _ bool, deadline time.Time) (*Tre
 	return Start(cmd, onTerminal, deadline)
 }
 
-func reloadSignals() []os.Signal { return []os.Signal{syscall.SIGHUP} }
+func userSignals() []os.Signal { return nil }
 
 // Forward does nothing on Windows.
 func (*Tree) Forward(syscall.Signal) {}

@@ -143,7 +143,7 @@ type ServiceConfig struct {
 	// Consul is set by the sources that read Consul's definitions. Other programs leave it nil.
 	Consul *consuldef.Service `yaml:"-" json:",omitempty"`
 	// Draining keeps the instance registered but out of traffic.
-	Draining bool `yaml:"-"`
+	Draining bool `yaml:"draining"`
 	// DNSTTLHint sets the field of the same name in [registry.Instance].
 	DNSTTLHint uint32 `yaml:"-" json:",omitempty"`
 	// Trust limits the targets and kinds of the service's checks.

@@ -121,6 +121,13 @@ func (r *Registrar) Recheck(instances ...registry.Ref) {
 	}
 }
 
+// Doubt tells an instance's checks that its program may have crashed. See [probe.Runner.Doubt].
+func (r *Registrar) Doubt(ref registry.Ref) {
+	for id := range r.definitions()[ref].checks {
+		r.runner.Doubt(probe.Key{Instance: ref, Check: id})
+	}
+}
+
 type probeFunc = func(context.Context, registry.Check) probe.Result
 
 // withLocalProbes returns a probe that runs alias and container checks itself, and passes all other

@@ -145,6 +145,12 @@ func ConnContext(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, c)
 }
 
+// NetConn returns the connection of the HTTP request that ctx belongs to, or nil.
+func NetConn(ctx context.Context) net.Conn {
+	c, _ := ctx.Value(connKey{}).(net.Conn)
+	return c
+}
+
 func connOf(q *http.Request) *Conn {
 	c, _ := q.Context().Value(connKey{}).(*Conn)
 	return c

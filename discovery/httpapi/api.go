@@ -10,9 +10,13 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/client/httpstatus"
+	"github.com/musterhq/muster/internal/protocol/presence"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/forget"
 	"github.com/musterhq/muster/sdk"
@@ -46,8 +50,12 @@ type Config struct {
 	Source Source
 	Client Client
 	Naming registry.Naming
-	// DefaultNode, if set, returns the node for a registration of the caller in ctx that names none.
-	DefaultNode func(ctx context.Context) string
+	// Node is the node of a registration that names none. If it is empty, the node is derived from
+	// the host name in the request's headers, if any.
+	Node string
+	// Hold watches a program until h.Wait returns. The context is that of Stand, from which Hold must
+	// fill in h.Conn. Its errors are gRPC statuses. If it is nil, requests for presence get 501.
+	Hold func(ctx context.Context, h presence.Holder) error
 	// Permit returns an error unless the caller in ctx may read the keys with the given prefix. If
 	// nil, all reads are allowed.
 	Permit func(ctx context.Context, prefix string) error
@@ -94,6 +102,11 @@ func New(cfg Config) *API {
 	}
 	if cfg.Stand == nil {
 		cfg.Stand = func(ctx context.Context) context.Context { return ctx }
+	}
+	if cfg.Hold == nil {
+		cfg.Hold = func(context.Context, presence.Holder) error {
+			return status.Error(codes.Unimplemented, "this server does not watch programs")
+		}
 	}
 	if cfg.Owed == nil {
 		cfg.Owed = func(string) []Debt { return nil }

@@ -63,7 +63,7 @@ func TestCachedReadsRequirePermission(t *testing.T) {
 	}}
 	for _, r := range routes() {
 		path := strings.NewReplacer("{service}", "web", "{id}", "a").Replace(r.path)
-		if r.method != http.MethodGet || path == "/v1/openapi.json" {
+		if r.method != http.MethodGet || path == "/v1/openapi.json" || r.held { // a held request reads nothing
 			continue
 		}
 		if slices.ContainsFunc(r.query, func(p param) bool { return p.name == "service" }) {

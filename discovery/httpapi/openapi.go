@@ -30,6 +30,12 @@ func buildOpenAPI(rs []route) []byte {
 				"name": "Last-Event-ID", "in": "header", "description": "The ID of the last event received. The stream resumes after it.", "schema": param{kind: revisionParam}.schema(),
 			})
 		}
+		if _, registers := r.body.(Registration); registers {
+			params = append(params, object{
+				"name": "Muster-Host", "in": "header", "schema": param{}.schema(),
+				"description": "The caller's host name, from which a member derives the default node.",
+			})
+		}
 		if params != nil {
 			op["parameters"] = params
 		}
@@ -48,6 +54,9 @@ func buildOpenAPI(rs []route) []byte {
 			content["text/event-stream"] = object{"schema": object{
 				"type": "string", "description": "A stream of snapshot, change and bookmark events, whose data is a Service, a Change and a Bookmark respectively. Event IDs are revisions.",
 			}}
+		}
+		if r.held {
+			content["text/event-stream"] = object{"schema": object{"type": "string", "description": "Only comments."}}
 		}
 		if len(content) == 0 {
 			responses["204"] = object{"description": "Success."}

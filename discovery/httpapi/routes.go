@@ -19,6 +19,7 @@ type route struct {
 	body, response any  // zero values of the body types, or nil
 	optionalBody   bool // the request body may be omitted
 	streams        bool // the response may be an event stream
+	held           bool // the response is an event stream without events
 	serve          func(a *API, w http.ResponseWriter, q *http.Request) error
 }
 
@@ -120,6 +121,15 @@ func routes() []route {
 			response: Heard{}, serve: (*API).awaitDelivery,
 		},
 		{method: http.MethodPost, path: "/v1/leases/{lease}/renew", id: "renewLease", summary: "Renew a lease and all of its registrations", response: Grant{}, serve: (*API).renew},
+		{
+			method: http.MethodGet, path: "/v1/leases/{lease}/presence", id: "holdPresence",
+			summary: "Stay connected while the program runs, so that its death makes its instances suspect at once",
+			query: []param{{
+				name: "port",
+				doc:  "The connection's local TCP port. If it differs, the close may be a proxy's, and proves nothing.",
+			}},
+			held: true, serve: (*API).holdPresence,
+		},
 		{method: http.MethodDelete, path: "/v1/leases/{lease}", id: "endLease", summary: "Revoke a lease and deregister all of its instances", serve: (*API).revoke},
 		{
 			method: http.MethodGet, path: "/v1/sd/prometheus", id: "prometheusTargets", summary: "List targets for Prometheus http_sd",

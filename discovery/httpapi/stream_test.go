@@ -112,7 +112,7 @@ func TestStreamWaitsForMinRev(t *testing.T) {
 // revocation.
 func TestPermissionIsCheckedAfterSnapshot(t *testing.T) {
 	for _, r := range routes() {
-		if r.method != http.MethodGet || r.path == "/v1/openapi.json" {
+		if r.method != http.MethodGet || r.path == "/v1/openapi.json" || r.held { // a held request reads nothing
 			continue
 		}
 		path := strings.NewReplacer("{service}", "web", "{id}", "a").Replace(r.path)

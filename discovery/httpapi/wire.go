@@ -40,7 +40,7 @@ type About struct {
 
 // Condition is the health of an instance.
 type Condition struct {
-	Status string `json:"status,omitempty" doc:"PASSING, WARNING or CRITICAL."`
+	Status string `json:"status,omitempty" doc:"PASSING, WARNING or CRITICAL. A report may be DRAINING."`
 	Reason string `json:"reason,omitempty" doc:"Why the status is not PASSING, in at most 120 bytes."`
 }
 

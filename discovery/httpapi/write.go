@@ -6,10 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/client/localnode"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
@@ -49,11 +52,9 @@ func (a *API) register(w http.ResponseWriter, q *http.Request) error {
 	var r Registration
 	raw, err := decodeBody(q, &r, "ttl")
 	if err != nil {
-		return err
+		return explainCheck(err)
 	}
-	if r.Node == "" && a.cfg.DefaultNode != nil {
-		r.Node = a.cfg.DefaultNode(q.Context())
-	}
+	r.Node = cmp.Or(r.Node, a.cfg.Node, callersNode(q))
 	reg := registry.Registration{Instance: r.instance(ref)}
 	markZeros(&reg.Instance, raw)
 	if reg.Health, err = r.health(); err != nil {
@@ -85,6 +86,22 @@ func (a *API) register(w http.ResponseWriter, q *http.Request) error {
 	g.Rev = store.Rev
 	httpx.WriteJSON(w, http.StatusOK, g)
 	return nil
+}
+
+// callersNode returns the default node of the host that a request names, or "" if it names none.
+func callersNode(q *http.Request) string {
+	host, _ := url.PathUnescape(q.Header.Get("Muster-Host")) // empty if malformed
+	pod, _ := url.PathUnescape(q.Header.Get("Muster-Pod"))
+	return localnode.OfRemote(host, pod)
+}
+
+// explainCheck adds the remedy to the error for a registration that has a field for checks.
+func explainCheck(err error) error {
+	if !strings.Contains(strings.ToLower(err.Error()), `field "check`) {
+		return err
+	}
+	return httpx.Errorf(http.StatusBadRequest, "this route runs no checks: register at an agent's "+
+		"/v1/agent/services/ID, or run the check in the program and report its result to the instance's /health")
 }
 
 // failWithoutLease handles a registration when the store is too full to grant a lease. If the
@@ -200,6 +217,9 @@ func (a *API) setHealth(w http.ResponseWriter, q *http.Request) error {
 	if _, err := decodeBody(q, &c); err != nil {
 		return err
 	}
+	if strings.EqualFold(c.Status, registry.StatusDraining.String()) {
+		return a.drainSelf(w, q, ref, c.Lease)
+	}
 	h, err := c.health()
 	if err != nil {
 		return err
@@ -227,6 +247,27 @@ func (a *API) setHealth(w http.ResponseWriter, q *http.Request) error {
 		if err != nil && !errors.Is(err, registry.ErrRemoved) {
 			return err
 		}
+	}
+	w.WriteHeader(http.StatusNoContent)
+	return nil
+}
+
+// drainSelf stores that an instance is about to stop. Unlike an override, that needs no operator's
+// permissions, and ends with the registration, so it cannot affect a successor with the same ID.
+func (a *API) drainSelf(w http.ResponseWriter, q *http.Request, ref registry.Ref, lease string) error {
+	if lease == "" {
+		return httpx.Errorf(http.StatusBadRequest, "lease: is missing: only the holder of the lease may "+
+			"report DRAINING; to drain another program's instance, use the route /drain")
+	}
+	reg, _ := a.registry()
+	rec, err := a.getOwned(q.Context(), reg, ref, lease)
+	if err != nil {
+		return err
+	}
+	drained := registry.Registration{Instance: rec.Instance, Health: rec.Health, Prev: &rec}
+	drained.Instance.State = registry.StateDraining
+	if err := reg.Register(q.Context(), rec.Lease, drained); err != nil && !errors.Is(err, registry.ErrRemoved) {
+		return err
 	}
 	w.WriteHeader(http.StatusNoContent)
 	return nil

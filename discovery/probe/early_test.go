@@ -65,6 +65,24 @@ func await(t *testing.T, r *Runner, want registry.Status) time.Duration {
 	return 0
 }
 
+func TestADoubtedCheckFindsACrashAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := checkRemoteApp(t, Config{}, registry.Check{}, nil)
+		await(t, a.Runner, registry.StatusPassing)
+		a.Doubt(webCheck)
+		<-time.After(time.Second)
+		if s, _ := a.State(webCheck); s.Status != registry.StatusPassing {
+			t.Errorf("a doubt made a healthy check %v", s.Status)
+		}
+
+		a.fail(syscall.ECONNREFUSED)
+		a.Doubt(webCheck)
+		if took := await(t, a.Runner, registry.StatusCritical); took > 3*confirmGap {
+			t.Errorf("the check failed after %v", took)
+		}
+	})
+}
+
 func TestOnlyRefusalsUnderDefaultThresholdsAreConfirmedEarly(t *testing.T) {
 	const s = time.Second
 	for name, c := range map[string]struct {

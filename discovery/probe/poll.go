@@ -38,6 +38,11 @@ func (r *Runner) poll(ctx context.Context, run *activeCheck) {
 			run.backoff = confirmGap
 		case <-changed:
 			run.backoff = confirmGap
+		case <-run.doubt:
+			if !run.wantsProbe(false) {
+				continue
+			}
+			run.backoff = confirmGap
 		case listening := <-watch.hints:
 			if !run.wantsProbe(listening) {
 				continue

@@ -145,6 +145,7 @@ type activeCheck struct {
 	reports chan Result
 	applied chan struct{} // signalled after each report has been applied to the state
 	recheck chan struct{} // see Runner.Recheck
+	doubt   chan struct{} // see Runner.Doubt
 
 	tracker *Tracker
 	damper  damper
@@ -293,7 +294,7 @@ func (r *Runner) start(k Key, c registry.Check, p pacer, earlier State) *activeC
 	ctx, cancel := context.WithCancel(r.ctx)
 	run := &activeCheck{key: k, check: c, cancel: cancel, done: make(chan struct{}), reports: make(chan Result), tracker: NewTracker(c.Rise, c.Fall)}
 	run.applied, run.damper.hold, run.pacer = make(chan struct{}), c.Damp, p
-	run.recheck = make(chan struct{}, 1)
+	run.recheck, run.doubt = make(chan struct{}, 1), make(chan struct{}, 1)
 	run.tracker.consul, run.tracker.warnAfter = c.Consul, c.WarnAfter
 	if c.Initial.Serving() && earlier.Status != registry.StatusCritical {
 		run.tracker.status = c.Initial
@@ -419,6 +420,16 @@ func (r *Runner) Recheck(k Key) {
 	defer r.mu.Unlock()
 	if run := r.mu.checks[k]; run != nil {
 		chanutil.Signal(run.recheck)
+	}
+}
+
+// Doubt tells a check that its application may have crashed. The check probes at once if early
+// detection applies to it. Doubt does not wait for the result.
+func (r *Runner) Doubt(k Key) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if run := r.mu.checks[k]; run != nil {
+		chanutil.Signal(run.doubt)
 	}
 }
 

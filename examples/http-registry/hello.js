@@ -3,10 +3,11 @@
 //
 //     node hello.js
 const http = require('node:http')
+const headers = { 'Muster-Host': require('node:os').hostname() } // so that this host's drain covers the instance
 const MUSTER = process.env.MUSTER ?? 'http://127.0.0.1:2379'
 
 async function muster(method, path, body) {
-  const answer = await fetch(MUSTER + path, { method, body: body && JSON.stringify(body), signal: AbortSignal.timeout(5000) })
+  const answer = await fetch(MUSTER + path, { method, headers, body: body && JSON.stringify(body), signal: AbortSignal.timeout(5000) })
   const json = JSON.parse(await answer.text() || 'null') // some responses have no body
   if (!answer.ok) throw Object.assign(new Error(json.error), { code: answer.status })
   return json

@@ -29,6 +29,7 @@ const (
 
 const (
 	servicesPath = "/v1/agent/services"
+	presencePath = servicePath + "/presence"
 	servicePath  = servicesPath + "/{id}"
 	checkPath    = servicePath + "/checks/{check}"
 )
@@ -44,6 +45,7 @@ func (a *API) Mount(mount func(pattern string, h http.Handler) error) error {
 		mount("PUT "+servicePath, newRoute(a.register)),
 		mount("DELETE "+servicePath, newRoute(a.deregister)),
 		mount("PUT "+checkPath, newRoute(a.report)),
+		mount("GET "+presencePath, httpx.Route{Handler: httpx.Handler{HandlerFunc: a.hold}, Access: httpx.Delegated}),
 	)
 }
 

@@ -36,6 +36,10 @@ func DescribeAPI() []byte {
 			Summary: "Remove a service that was registered with the agent",
 		},
 		{
+			Method: http.MethodGet, Path: presencePath, ID: "holdAgentPresence", Held: true,
+			Summary: "Stay connected while the program runs; the service's checks probe when the connection ends",
+		},
+		{
 			Method: http.MethodPut, Path: checkPath, ID: "reportAgentCheck",
 			Summary: "Report the status of a ttl check", Request: of(checkUpdate{}),
 		},

@@ -4,12 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 
 	"github.com/musterhq/muster/cmd/internal/agent/authcache"
+	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/api/v3json"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/httpapi"
+	"github.com/musterhq/muster/internal/base/socket"
+	"github.com/musterhq/muster/internal/protocol/presence"
 	"github.com/musterhq/muster/internal/registry"
 	recipeapi "github.com/musterhq/muster/recipes/httpapi"
 	"github.com/musterhq/muster/registrar/source"
@@ -37,7 +41,8 @@ func (p *httpPart) start(ctx context.Context, a *agent) error {
 	api := httpapi.New(httpapi.Config{
 		Source: services, Client: registryClient{a.callers.Client, a.client, services},
 		Naming: registry.Naming{Zone: a.cfg.zone}, Logger: a.log,
-		Permit: a.mayLookUp, Await: services.Await, MaxStale: a.cfg.maxStale, DefaultNode: a.defaultNode,
+		Permit: a.mayLookUp, Await: services.Await, MaxStale: a.cfg.maxStale, Node: a.cfg.node,
+		Hold: func(request context.Context, h presence.Holder) error { return a.relayPresence(ctx, request, h) },
 	})
 	for _, document := range a.otherRoutes() {
 		if err := api.Include(document); err != nil {
@@ -50,9 +55,20 @@ func (p *httpPart) start(ctx context.Context, a *agent) error {
 		if err != nil {
 			return err
 		}
-		a.serveHTTP(ctx, l, a.router)
+		a.serveHTTP(ctx, endWatchingListener{l}, a.router)
 	}
 	return api.Mount(a.router.Mount)
+}
+
+// endWatchingListener records how each connection ends, which tells a program's death from a reset.
+type endWatchingListener struct{ net.Listener }
+
+func (l endWatchingListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return socket.WatchEnd(c), nil
 }
 
 // otherRoutes returns the OpenAPI documents of the other parts. Keys are served by the etcd endpoint,
@@ -87,12 +103,14 @@ func httpURLs(addresses []string, secure bool) (urls []string) {
 	return urls
 }
 
-// defaultNode returns this host for a caller with local roles, which may name no other.
-func (a *agent) defaultNode(ctx context.Context) string {
-	if caller := authcache.CallerOf(ctx); caller != nil && a.callers.IsLocal(caller.Token) {
-		return a.cfg.node
-	}
-	return ""
+// relayPresence passes a program's request for presence on to a member, with the caller's
+// credentials, until the program leaves or the agent's context ends.
+func (a *agent) relayPresence(ctx, request context.Context, h presence.Holder) error {
+	h.Conn = access.NetConn(request)
+	relaying, cancel := context.WithCancel(context.WithoutCancel(request))
+	defer cancel()
+	defer context.AfterFunc(ctx, cancel)()
+	return presence.Relay(relaying, a.callers.Client.Conn(), h)
 }
 
 // mayLookUp authorizes each response and event that is served from the cache.

@@ -49,6 +49,7 @@ func (a *agent) serveHTTPS(ctx context.Context, l net.Listener, secure *tls.Conf
 	s := &httpServer{changed: make(chan struct{}, 1), busy: map[net.Conn]time.Time{}}
 	s.Server = http.Server{
 		Handler: a.withinBudget(h), ConnState: s.track, BaseContext: func(net.Listener) context.Context { return ctx },
+		ConnContext:       access.ConnContext,
 		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: access.MaxHeaderBytes,
 		// This timeout applies to responses that are not charged to the memory budget. For the
 		// other responses, the budget sets its own deadlines.

@@ -42,6 +42,7 @@ func TestSameFailureHasSameStatusOnAllRoutes(t *testing.T) {
 	)
 	long, huge := strings.Repeat("x", 4000), strings.Repeat("x", 1<<20+1)
 	guarded := []string{"GET /v1/services/web", register, "POST /v1/locks/a", put + "x", "GET /v1/inspect/history?key=a", "GET /v1/agent/services", local + "{}"}
+	const presence = "GET /v1/leases/1/presence"
 	writeUnrelatedKeys := func() {
 		for _, key := range []string{"l/x", "s", "u/tail", "q/ready/x"} {
 			f.done(f.root.Put(f.ctx, key, []byte("junk")))
@@ -75,6 +76,10 @@ func TestSameFailureHasSameStatusOnAllRoutes(t *testing.T) {
 			instance + "{" + endpoints + `, "meta": {` + largeMeta(long[:500]) + `}}`, put + long + long, "POST /v1/topics/t " + huge[:1<<20],
 		}},
 		{"unknown lease", nil, root, 404, []string{"POST /v1/leases/1/renew", instance + "{" + endpoints + `, "lease": "1"}`, "POST /v1/locks/a/renew?lease=1", "GET /v1/inspect/leases?id=1"}},
+		{"presence without credentials", nil, "", 401, []string{presence, "GET /v1/agent/services/web/presence"}},
+		{"presence with an invalid token", nil, "invalid.1", 401, []string{presence}},
+		{"presence of nothing", nil, root, 404, []string{presence, "GET /v1/agent/services/web/presence"}},
+		{"presence with an invalid port", nil, root, 400, []string{presence + "?port=65536"}},
 		// The next two cases are similar, but their statuses differ on purpose. Both statuses were
 		// documented in 0.3.0, and muster ctl derives an exit code from the second.
 		{"subscriber ahead of the store", nil, root, 409, []string{"GET /v1/topics/t?from=99999"}},

@@ -151,6 +151,7 @@ func routes() map[string]route {
 		"DELETE /v1/services/{service}/instances/{id}/override": {"-xoo", instance + "/override", ""},
 		"DELETE /v1/services/{service}/instances/{id}":          {"-xoo", instance, ""},
 		"POST /v1/leases/{lease}/renew":                         {"-xxo", "/v1/leases/7/renew", ""},
+		"GET /v1/leases/{lease}/presence":                       {"-xxo", "/v1/leases/7/presence", ""},
 		"DELETE /v1/leases/{lease}":                             {"-xxo", "/v1/leases/7", ""},
 	}
 }

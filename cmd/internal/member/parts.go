@@ -69,9 +69,9 @@ func (p *Parts) Mount(cfg *server.Config) error {
 		cfg.Suspects = suspectConfig(p.suspectTime)
 	}
 	mountRecipes(cfg)
-	index := mountRegistry(cfg, p.dns.zone, p.probe)
-	mountInspect(cfg, index)
 	presence := mountPresence(cfg)
+	index := mountRegistry(cfg, p.dns.zone, p.probe, presence)
+	mountInspect(cfg, index)
 	sweep.Mount(cfg, func(ctx context.Context, rev int64) (*catalog.Snapshot, error) {
 		err := index.await(ctx, rev)
 		return index.Snapshot(), err

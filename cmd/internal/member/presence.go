@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/api/v3rpc"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/server"
@@ -67,6 +68,12 @@ func (p *presenceServer) Hold(stream musterpb.Presence_HoldServer) error {
 	}
 	err = p.hold(h, func(v *machine.View) error { return streams.MayRenew(ctx, v, h.Hello.Lease) })
 	return cmp.Or(err, ctx.Err())
+}
+
+// holdRequest is like Hold for an HTTP request.
+func (p *presenceServer) holdRequest(ctx context.Context, h presence.Holder) error {
+	h.Conn = access.NetConn(ctx)
+	return p.hold(h, func(v *machine.View) error { return p.streams.Load().MayRenew(ctx, v, h.Hello.Lease) })
 }
 
 // hold watches a holder until its stream ends. authorize returns nil if the holder may renew its lease,

@@ -33,7 +33,7 @@ import (
 
 // mountRegistry sets up the registry's HTTP API and its Follow stream. It returns the catalog so
 // that the DNS server can use it too.
-func mountRegistry(cfg *server.Config, zone string, probe catalog.ProbeScope) *lazyCatalog {
+func mountRegistry(cfg *server.Config, zone string, probe catalog.ProbeScope, presence *presenceServer) *lazyCatalog {
 	index := &lazyCatalog{since: time.Now(), synced: make(chan struct{}), changed: make(chan struct{}, 1)}
 	log, metrics := cfg.Logger, cfg.Registry
 	followers := hub.New()
@@ -57,7 +57,7 @@ func mountRegistry(cfg *server.Config, zone string, probe catalog.ProbeScope) *l
 		api := httpapi.New(httpapi.Config{
 			Source: index, Client: client, Naming: registry.Naming{Zone: zone}, Logger: log,
 			Permit: readAuthorizer(local), Stand: local.Stand, Await: index.await,
-			Owed: undelivered(local, followers), MaxStale: cache.DefaultMaxAge,
+			Owed: undelivered(local, followers), MaxStale: cache.DefaultMaxAge, Hold: presence.holdRequest,
 		})
 		if err := errors.Join(api.Include(recipeapi.OpenAPI()), api.Include(v3json.OpenAPI())); err != nil {
 			return err

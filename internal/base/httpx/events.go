@@ -80,6 +80,13 @@ func (s *EventStream) Event(name, id string, data any) error {
 	return s.Send(out.Bytes())
 }
 
+// Idle sends a comment, after which the stream may stay silent indefinitely.
+func (s *EventStream) Idle() error {
+	err := s.Comment("present")
+	_ = http.NewResponseController(s.W).SetWriteDeadline(time.Time{}) // not every writer has deadlines
+	return err
+}
+
 // Comment sends a line that clients ignore.
 func (s *EventStream) Comment(text string) error { return s.Send(comment(text)) }
 

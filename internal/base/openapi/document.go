@@ -10,6 +10,8 @@ type Operation struct {
 	Method, Path, ID, Summary string
 	// Request and Response are the schemas of the bodies, or nil.
 	Request, Response map[string]any
+	// Held is set if the response is an event stream without events.
+	Held bool
 	// Servers holds the URLs that serve the route, if the document's own server does not.
 	Servers []string
 }
@@ -34,9 +36,13 @@ func (c Schemas) Document(failure map[string]any, operations ...Operation) []byt
 func (op Operation) describe(failure object) object {
 	content := func(schema object) object { return object{"application/json": object{"schema": schema}} }
 	responses := object{"default": object{"description": "Error.", "content": content(failure)}}
-	if op.Response == nil {
+	switch {
+	case op.Held:
+		stream := object{"schema": object{"type": "string", "description": "Only comments."}}
+		responses["200"] = object{"description": "Success.", "content": object{"text/event-stream": stream}}
+	case op.Response == nil:
 		responses["204"] = object{"description": "Success."}
-	} else {
+	default:
 		responses["200"] = object{"description": "Success.", "content": content(op.Response)}
 	}
 

@@ -1,7 +1,10 @@
 package e2e
 
 import (
+	"bufio"
+	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -52,6 +55,30 @@ func awaitCalls(t *testing.T, allowed bool, calls []localCall) {
 			return ok == allowed
 		})
 	}
+}
+
+// requirePresence checks that a local program's instance becomes suspect when it closes its request.
+func (h enrolledHost) requirePresence(t *testing.T) {
+	instance := h.http + "/v1/services/web/instances/held"
+	_, grant := localCall{"PUT", instance, `{"endpoints": [{"addr": "10.0.0.9", "port": 80}], "ttl": 600}`}.try(t)
+	_, lease, _ := strings.Cut(grant, `"lease":"`)
+	lease, _, _ = strings.Cut(lease, `"`)
+
+	conn := must[net.Conn](t)(net.Dial("tcp", h.http))
+	defer conn.Close()
+	_, port, _ := net.SplitHostPort(conn.LocalAddr().String())
+	fmt.Fprintf(conn, "GET /v1/leases/%s/presence?port=%s HTTP/1.1\r\nHost: localhost\r\n\r\n", lease, port)
+	r := must[*http.Response](t)(http.ReadResponse(bufio.NewReader(conn), nil))
+	line, _ := bufio.NewReader(r.Body).ReadString('\n')
+	if r.StatusCode != http.StatusOK {
+		t.Fatalf("presence: %s %s", r.Status, line)
+	}
+	conn.Close()
+	eventually(t, "the instance is suspect", func() bool {
+		_, answer := localCall{"GET", instance, ""}.try(t)
+		return strings.Contains(answer, "SUSPECT")
+	})
+	requireCalls(t, "revoking", true, []localCall{{"DELETE", h.http + "/v1/leases/" + lease, ""}})
 }
 
 // cachedReads returns, for each port, a read that the agent can serve during an outage.
@@ -113,6 +140,7 @@ func TestLocalProgramsHaveTheLocalRolesAndNoMore(t *testing.T) {
 			{"PUT", h.consul + "/v1/agent/service/register", `{"ID": "c-` + service + `", "Name": "` + service + `", "Port": 80}`},
 		})
 	}
+	h.requirePresence(t)
 	requireCalls(t, "for another host", false, []localCall{
 		{"PUT", h.http + "/v1/services/web/instances/d", `{"node": "h2", "endpoints": [{"addr": "10.0.0.8", "port": 80}]}`},
 		{"PUT", h.consul + "/v1/catalog/register", `{"Node": "rds", "Address": "10.0.9.1", "Service": {"Service": "web", "Port": 80}}`},

@@ -91,6 +91,7 @@ func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
 		{"/v1/sd/prometheus", "GET", "/v1/sd/prometheus?service=web", "", `"targets":["10.0.0.7:8080"]`},
 		{"/v1/openapi.json", "GET", "/v1/openapi.json", "", `"openapi": "3.1.0"`},
 		{"/v1/leases/{lease}/renew", "POST", "/v1/leases/LEASE/renew", "", `"ttl":60`},
+		{"/v1/leases/{lease}/presence", "GET", "/v1/leases/LEASE/presence", "", ": present"},
 		{"", "DELETE", one, "", ""},
 		{"/v1/leases/{lease}", "DELETE", "/v1/leases/LEASE", "", ""},
 		{"", "GET", "/v1/datacenters", "", `"datacenters"`},
@@ -137,7 +138,7 @@ func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
 		tried[c.method+" "+c.route] = true
 		path := strings.NewReplacer("LEASE", lease, "REV", rev, "{id}", id, "{cursor}", "billing",
 			"{name}", "my-"+strings.Split(c.path, "/")[2]).Replace(c.path)
-		stream := strings.HasPrefix(c.want, "event:") || c.path == "/v3/watch"
+		stream := strings.HasPrefix(c.want, "event:") || c.path == "/v3/watch" || c.want == ": present"
 		args := []string{"--silent", "--show-error", "--fail-with-body", "--max-time", "20", "-X", c.method, member + path}
 		if c.body != "" {
 			args = append(args, "-d", c.body)

@@ -97,7 +97,7 @@ export declare class Client {
     /**
      * The options default to environment variables:
      *
-     *     url      MUSTER            a member, or the agent's http-listen
+     *     url      MUSTER            a member, or the agent's http-listen, which may be unix:PATH
      *     keysUrl  MUSTER_KEYS       the agent's etcd-listen; by default url, with port 2379 in place of 8521
      *     login    MUSTERCTL_USER    NAME:PASSWORD; programs with local roles need none
      *     ca       MUSTERCTL_CACERT  a PEM file; the option replaces the default CAs, and the variable adds to them
@@ -126,12 +126,18 @@ export declare class Client {
     lookup(service: string, port?: string): Promise<string[]>;
     /**
      * Keeps an instance registered until the returned function is called. It does not wait for an outage to end.
-     * With check, the agent keeps the instance out of lookups while nothing listens on the port.
+     * With check, the instance is out of lookups while nothing listens on the port.
+     *
+     * The returned function drains the instance, waits for drainDelay seconds and deregisters it, so close the server
+     * afterwards. The default delay is the DNS TTL plus 1 s. A SIGTERM that has no listener does the same, and then
+     * ends the program.
      * @param {string} service @param {string} instance @param {string} addr @param {number} port
-     * @param {{ check?: boolean, [field: string]: unknown }} fields
+     * @param {{ check?: boolean, drainDelay?: number | undefined, [field: string]: unknown }} fields
+     * @returns {Promise<() => Promise<void>>}
      */
     register(service: string, instance: string, addr: string, port: number, fields?: {
         check?: boolean;
+        drainDelay?: number | undefined;
         [field: string]: unknown;
     }): Promise<() => Promise<void>>;
     /**

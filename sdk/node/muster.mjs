@@ -5,10 +5,11 @@
 // connection of an unread response when it collects that as garbage.
 import cluster from 'node:cluster'
 import { randomUUID } from 'node:crypto'
-import { setMaxListeners } from 'node:events'
+import { once, setMaxListeners } from 'node:events'
 import { existsSync, readFileSync } from 'node:fs'
 import http from 'node:http'
 import https from 'node:https'
+import net from 'node:net'
 import { constants, hostname } from 'node:os'
 import { basename } from 'node:path'
 import { text } from 'node:stream/consumers'
@@ -23,6 +24,9 @@ const REPEAT = 0.25 // seconds within which two signals count as one; timeout(1)
 const RELEASE_WAIT = 8 // seconds for which a release delays its caller; supervisors kill after 10
 const RELEASE_LIMIT = 600 // seconds for which it then continues in the background; leases outlast an outage
 const VERIFY_EVERY = 3 // seconds between requests that verify that the agent still has a registration
+const CHECK_EVERY = 2 // seconds between a program's checks of its own port, and their timeout
+const DNS_TTL = 5 // seconds for which resolvers keep an answer, unless the service has a longer TTL
+const NO_PRESENCE = 60 // seconds between requests for presence at a server that refuses them
 const REPORT_TTL = 10 // seconds after which a rollout notices that a reader has crashed
 const EXIT_WAIT = 3 // seconds for which a final report may delay an exit
 const MAX_SILENCE = 30 // seconds after which a subscription reconnects; the server sends a line every 10
@@ -33,6 +37,9 @@ const unsent = new WeakSet()
 
 /** The signals whose requests and sleeps do not keep the program running. @type {WeakSet<AbortSignal>} */
 const background = new WeakSet()
+
+/** The endpoints that have been reported as silent, until they respond. @type {Set<string>} */
+const silent = new Set()
 
 /** The readers of settings that have not left. @type {Set<ConfigReader>} */
 const readers = new Set()
@@ -144,7 +151,7 @@ export class Client {
   /**
    * The options default to environment variables:
    *
-   *     url      MUSTER            a member, or the agent's http-listen
+   *     url      MUSTER            a member, or the agent's http-listen, which may be unix:PATH
    *     keysUrl  MUSTER_KEYS       the agent's etcd-listen; by default url, with port 2379 in place of 8521
    *     login    MUSTERCTL_USER    NAME:PASSWORD; programs with local roles need none
    *     ca       MUSTERCTL_CACERT  a PEM file; the option replaces the default CAs, and the variable adds to them
@@ -157,8 +164,8 @@ export class Client {
     const { url = env.MUSTER, keysUrl = env.MUSTER_KEYS, login = env.MUSTERCTL_USER, ca } = options
     this.url = url || 'http://127.0.0.1:2379'
     this.keysUrl = keysUrl || this.url.replace(':8521', ':2379')
-    if (![this.url, this.keysUrl].every((u) => /^https?:\/\//.test(u))) {
-      throw new TypeError("Muster's URLs must begin with http:// or https://")
+    if (![this.url, this.keysUrl].every((u) => /^(https?:\/\/|unix:)/.test(u))) {
+      throw new TypeError("Muster's URLs must begin with http:// or https://, or be unix:PATH")
     }
 
     this.#login = login && !login.includes(':') ? `${login}:${process.env.MUSTERCTL_PASSWORD ?? ''}` : login
@@ -231,36 +238,38 @@ export class Client {
 
   /**
    * Keeps an instance registered until the returned function is called. It does not wait for an outage to end.
-   * With check, the agent keeps the instance out of lookups while nothing listens on the port.
+   * With check, the instance is out of lookups while nothing listens on the port.
+   *
+   * The returned function drains the instance, waits for drainDelay seconds and deregisters it, so close the server
+   * afterwards. The default delay is the DNS TTL plus 1 s. A SIGTERM that has no listener does the same, and then
+   * ends the program.
    * @param {string} service @param {string} instance @param {string} addr @param {number} port
-   * @param {{ check?: boolean, [field: string]: unknown }} fields
+   * @param {{ check?: boolean, drainDelay?: number | undefined, [field: string]: unknown }} fields
+   * @returns {Promise<() => Promise<void>>}
    */
   async register(service, instance, addr, port, fields = {}) {
-    const registration = new Registration(this, String(service), String(instance), addr, port, { ...fields })
-    const done = new AbortController()
-    const refresh = async (first = false) => {
-      try {
-        return await registration.refresh(first ? STALE_AFTER : TIMEOUT, done.signal)
-      } catch (error) {
-        if (first && !isTransient(error)) throw error
-        if (!done.signal.aborted) warn(`registration of ${service}: ${error}`)
-        return pause()
-      }
-    }
+    const registration = new Registration(this, String(service), String(instance), addr, port, fields, {
+      hold: (path, signal) => this.#holdPresence(path, signal),
+      release: (remove, wait) => this.#release(service, remove, wait),
+      inOutage: () => this.#lateReleases > 0,
+    })
+    await registration.start()
+    return () => registration.close()
+  }
 
-    const refreshing = repeat(await refresh(true), refresh, done.signal)
-    registrations.add(registration)
-    wakeReaders()
-    return async () => {
-      done.abort()
-      registrations.delete(registration)
-      wakeReaders()
-      await this.#release(service, async (timeout) => {
-        const deadline = now() + timeout
-        // A running refresh may create the entry.
-        if (await Promise.race([refreshing, delay(timeout * 1000, true, { ref: false })])) throw new MusterError(0, 'timed out')
-        await registration.remove(deadline)
-      })
+  /**
+   * Holds a request open, so that the server notices at once when this process dies. The signal ends it, which counts
+   * as a goodbye if the registration has been removed, and otherwise as a crash.
+   * @param {string} path @param {AbortSignal} signal
+   */
+  async #holdPresence(path, signal) {
+    background.add(signal)
+    while (!signal.aborted) {
+      const began = now()
+      const error = await this.#send('GET', `${path}/presence`, { signal, held: true }, (response) => text(response)).catch((e) => e)
+      const gone = String(error).includes('register again')
+      const refused = error instanceof MusterError && !error.transient && !gone // a lease or check still ends the traffic
+      await sleep(refused ? NO_PRESENCE : pause() / (now() - began > 1 ? 10 : 1), signal)
     }
   }
 
@@ -304,7 +313,7 @@ export class Client {
 
     await apply(Buffer.from(value, 'base64'))
     const reader = new ConfigReader(this, key, apply, String(program), new Value(value, modified), this.#finished.signal)
-    reader.join((body) => sendAtExit(new URL('/v3/kv/put', this.keysUrl).href, this.#login, this.#ca, body))
+    reader.join((body) => sendAtExit(locate(this.keysUrl, '/v3/kv/put'), this.#login, this.#ca, body))
     void reader.keepLease()
     void this.#follow(reader)
   }
@@ -594,7 +603,7 @@ export class Client {
    * Repeats remove through an outage, and reports whether there was nothing to remove.
    * @param {string} name @param {(timeout: number) => Promise<unknown>} remove
    */
-  async #release(name, remove) {
+  async #release(name, remove, wait = RELEASE_WAIT) {
     /** @type {number[]} */
     const statuses = []
     /** @param {number} limit @param {boolean} ref whether to keep the program running */
@@ -614,7 +623,7 @@ export class Client {
     }
 
     // Nested calls must not each wait for the same outage.
-    if (!(await settle(this.#lateReleases > 0 ? 0.5 : RELEASE_WAIT, true))) {
+    if (!(await settle(this.#lateReleases > 0 ? 0.5 : wait, true))) {
       this.#lateReleases++
       // A request would keep the program running, so it first gets time to exit.
       void delay(2000, undefined, { ref: false })
@@ -682,18 +691,34 @@ export class Client {
 
   /**
    * @template T
-   * @param {string} method @param {string} path @param {RequestOptions} options
+   * @param {string} method @param {string} path
+   * @param {RequestOptions & { held?: boolean }} options held makes it a request for presence
    * @param {(response: http.IncomingMessage, setLimit: (seconds: number) => void) => Promise<T>} read
    *   may replace the timeout with setLimit
    */
-  async #send(method, path, { body, timeout = TIMEOUT, signal }, read) {
-    const url = new URL(path, path.startsWith('/v3/') ? this.keysUrl : this.url)
-    const options = { method, signal, auth: this.#login, agent: false, secureContext: this.#tls }
+  async #send(method, path, { body, timeout = TIMEOUT, signal, held }, read) {
+    const { url, socketPath } = locate(path.startsWith('/v3/') ? this.keysUrl : this.url, path)
+    const endpoint = socketPath ? `unix:${socketPath}` : url.host
+    const headers = method === 'PUT' ? hostHeaders() : {}
+    const options = { method, signal, headers, socketPath, auth: this.#login, agent: false, secureContext: this.#tls }
     const request = (url.protocol === 'https:' ? https : http).request(url, options)
     let connected = false
     const ready = url.protocol === 'https:' ? 'secureConnect' : 'connect'
-    request.on('socket', (socket) => socket.once(ready, () => (connected = true)))
-    if (isBackground(signal)) request.on('socket', (socket) => socket.unref())
+    request.on('socket', (socket) => {
+      if (isBackground(signal)) socket.unref()
+      socket.once(ready, () => {
+        connected = true
+        if (!held) return
+        clearTimeout(timer) // closing the request would look like a crash
+        socket.setKeepAlive(true, VERIFY_EVERY * 1000) // finds a connection that a firewall has forgotten
+        if (!socketPath) request.path += `?port=${socket.localPort}` // a server that sees another port is behind a proxy
+        request.end()
+      })
+    })
+    const slow = setTimeout(() => {
+      const overdue = !connected || (!held && timeout <= 2 * TIMEOUT)
+      if (overdue && timeout > STALE_AFTER) reportSilence(endpoint)
+    }, STALE_AFTER * 1000).unref()
 
     /** @type {NodeJS.Timeout | undefined} */
     let timer
@@ -708,14 +733,16 @@ export class Client {
       /** @type {http.IncomingMessage} */
       const response = await new Promise((resolve, reject) => {
         request.on('response', resolve).on('error', reject)
-        request.end(Buffer.isBuffer(body) ? body : JSON.stringify(body))
+        if (!held) request.end(Buffer.isBuffer(body) ? body : JSON.stringify(body))
       })
+      clearTimeout(slow)
+      silent.delete(endpoint)
       const status = response.statusCode ?? 0
       if (status >= 300) throw new MusterError(status, (await text(response)).trim())
       return await read(response, setLimit)
     } catch (error) {
       if (error instanceof MusterError) throw error
-      const failure = new MusterError(0, `${url.host}: ${error}`)
+      const failure = new MusterError(0, `${endpoint}: ${error}`)
       const rejection = request.socket instanceof tls.TLSSocket && request.socket.authorizationError
       if ((rejection && rejection === Object(error).code) || /alert.*certificate/.test(String(error))) {
         failure.message += ': check the certificate, and ca or MUSTERCTL_CACERT'
@@ -725,25 +752,55 @@ export class Client {
       throw failure
     } finally {
       clearTimeout(timer)
+      clearTimeout(slow)
       request.destroy()
     }
   }
 }
 
-/** An instance that the agent checks, or else one that a lease keeps. */
+/** An instance that the agent checks, or else one that a lease keeps and this process may check. */
 class Registration {
   /** @type {{ lease: string, renew_every: number } | undefined} */
   grant
+  renewAt = 0
   defined = false
   warned = false
+  /** The result of this process's check, and the last one that it has reported. @type {string | undefined} */
+  status
+  /** @type {string | undefined} */
+  reported
+  /** Whether the last check has failed. */
+  missed = false
+  done = new AbortController()
+  presence = new AbortController()
+  /** @type {Promise<void> | undefined} */
+  refreshing
+  /** @type {Promise<void> | undefined} */
+  draining
+  /** @type {Promise<void> | undefined} */
+  closing
+  /** When this process took the instance out of lookups. */
+  outSince = 0
 
   /**
    * @param {Client} client @param {string} service @param {string} instance @param {string} addr @param {number} port
    * @param {Record<string, unknown>} fields
+   * @param {{
+   *   hold: (path: string, signal: AbortSignal) => Promise<void>,
+   *   release: (remove: (timeout: number) => Promise<unknown>, wait: number) => Promise<unknown>,
+   *   inOutage: () => boolean,
+   * }} internals the client's private methods
    */
-  constructor(client, service, instance, addr, port, { check, ttl, ...fields }) {
+  constructor(client, service, instance, addr, port, { check, ttl, drainDelay, ...fields }, internals) {
+    if (drainDelay !== undefined && !(typeof drainDelay === 'number' && drainDelay >= 0)) {
+      throw new TypeError('drainDelay must be a number of seconds, such as 0')
+    }
     this.client = client
+    this.internals = internals
+    this.service = service
+    this.address = { host: addr, port }
     this.check = Boolean(check)
+    this.drainDelay = drainDelay
     this.name = `${service}/${instance}` // in the registry
     this.path = `/v1/services/${quote(service)}/instances/${quote(instance)}`
     /** @type {Record<string, unknown>} */
@@ -752,55 +809,179 @@ class Registration {
     // An agent's IDs must be unique across services. The check's ID identifies this registration.
     const [name, ...ns] = service.toLowerCase().split('.')
     const id = `${service}-${instance}`
+    this.atAgent = this.check
     this.agentPath = `/v1/agent/services/${quote(id.toLowerCase())}`
     this.checkId = `port-${randomUUID().slice(0, 8)}`
     const checks = [{ id: this.checkId, tcp: 'http' }, fields.checks ?? []].flat()
     this.definition = { name, ns: ns.join('.'), addr, ports: { http: port }, deregister_after: '1m', ...fields, checks }
   }
 
+  async start() {
+    const refresh = async (first = false) => {
+      try {
+        return await this.refresh(first ? STALE_AFTER : TIMEOUT)
+      } catch (error) {
+        if (first && !isTransient(error)) throw error
+        if (!this.draining) warn(`registration of ${this.service}: ${error}`)
+        return pause()
+      }
+    }
+    this.refreshing = repeat(await refresh(true), refresh, this.done.signal)
+    if (registrations.size === 0) process.prependOnceListener('SIGTERM', terminate)
+    registrations.add(this)
+    wakeReaders()
+  }
+
   /**
    * Returns the seconds before the next call. It never takes the ID back from a later program.
-   * @param {number} timeout @param {AbortSignal} signal cancels the requests that create nothing
+   * @param {number} timeout
    * @returns {Promise<number>}
    */
-  async refresh(timeout, signal) {
+  async refresh(timeout) {
     try {
-      if (this.check) {
-        const owner = this.defined ? await this.findOwner(timeout, signal) : 'nobody'
-        if (owner === 'other' && !this.warned) {
-          warn(`a later registration has replaced ${this.agentPath}: give each copy its own ID`)
-          this.warned = true
-        }
-        if (owner === 'nobody') {
-          const stored = await this.client.request('PUT', this.agentPath, { body: this.definition, timeout })
-          this.name = `${stored.service}.${stored.namespace}/${stored.instance}`
-          wakeReaders()
-          this.defined = true
-        }
-        return VERIFY_EVERY
-      }
-      if (this.grant) await this.client.request('POST', `/v1/leases/${this.grant.lease}/renew`, { signal })
-      else this.grant = await this.client.request('PUT', this.path, { body: this.body, timeout })
-      return Number(this.grant?.renew_every)
+      return await (this.atAgent ? this.refreshDefinition(timeout) : this.refreshLease(timeout))
     } catch (error) {
-      if (statusOf(error) === 404 && this.check) {
-        warn("only an agent's services API can check a port; registering without the check")
-        this.check = false
+      if (statusOf(error) === 404 && this.atAgent) {
+        this.atAgent = false // the server has no services API
         delete this.body.deregister_after
-        return this.refresh(timeout, signal)
+        return this.refresh(timeout)
       }
-      if (statusOf(error) === 404) this.grant = undefined
+      if (statusOf(error) === 404 && !this.draining) this.grant = undefined
       throw error
     }
   }
 
-  /** @param {number} deadline */
-  async remove(deadline) {
-    const timeout = Math.max(deadline - now(), 0)
-    if (this.grant) await this.client.request('DELETE', `/v1/leases/${this.grant.lease}`, { timeout })
-    else if (this.check && (await this.findOwner(timeout)) === 'self') {
-      await this.client.request('DELETE', this.agentPath, { timeout: Math.max(deadline - now(), 0) })
+  /** @param {number} timeout */
+  async refreshDefinition(timeout) {
+    const owner = this.defined ? await this.findOwner(timeout, this.done.signal) : 'nobody'
+    if (owner === 'other' && !this.warned) {
+      warn(`a later registration has replaced ${this.agentPath}: give each copy its own ID`)
+      this.warned = true
     }
+    if (owner === 'nobody' && !this.draining) {
+      const stored = await this.client.request('PUT', this.agentPath, { body: this.definition, timeout })
+      this.name = `${stored.service}.${stored.namespace}/${stored.instance}`
+      wakeReaders()
+      this.defined = true
+      this.hold(this.agentPath)
+    }
+    return VERIFY_EVERY
+  }
+
+  /** @param {number} timeout */
+  async refreshLease(timeout) {
+    const { signal } = this.done // it cancels the requests that create nothing
+    if (this.check && !this.draining) await this.checkPort()
+    if (!this.grant) {
+      if (this.draining) return VERIFY_EVERY
+      const grant = await this.client.request('PUT', this.path, { body: { ...this.body, ...this.health }, timeout })
+      this.grant = grant
+      this.reported = this.status
+      this.renewAt = now() + grant.renew_every
+      this.hold(`/v1/leases/${grant.lease}`)
+    } else if (now() >= this.renewAt) {
+      await this.client.request('POST', `/v1/leases/${this.grant.lease}/renew`, { signal })
+      this.renewAt = now() + this.grant.renew_every
+    }
+    if (this.status !== this.reported) {
+      await this.report(this.health, timeout, signal)
+      this.reported = this.status
+    }
+    return Math.min(Math.max(this.renewAt - now(), 0.01), this.check ? CHECK_EVERY / (this.missed ? 8 : 1) : Infinity)
+  }
+
+  /** Updates the status. A port that has passed must fail twice in a row. */
+  async checkPort() {
+    const socket = net.connect(this.address)
+    const timer = setTimeout(() => socket.destroy(new Error('timed out')), CHECK_EVERY * 1000)
+    try {
+      await once(socket, 'connect')
+      this.status = 'passing'
+      this.missed = false
+    } catch (error) {
+      if ((this.missed || !this.status) && this.status !== 'critical') {
+        if (Object(error).code !== 'ECONNREFUSED') warn(`${this.name} gets no traffic, because its check cannot connect: ${error}`)
+        this.status = 'critical'
+      }
+      this.missed = true
+    }
+    clearTimeout(timer)
+    socket.destroy()
+  }
+
+  get health() {
+    if (this.status === 'critical') return { status: this.status, reason: 'the port accepts no connection' }
+    return { status: this.body.status ?? this.status, reason: this.body.reason }
+  }
+
+  /** @param {object} health @param {number} timeout @param {AbortSignal} [signal] */
+  report(health, timeout, signal) {
+    return this.client.request('PUT', `${this.path}/health`, { body: { ...health, lease: this.grant?.lease }, timeout, signal })
+  }
+
+  /** @param {string} path */
+  hold(path) {
+    this.presence.abort()
+    this.presence = new AbortController()
+    void this.internals.hold(path, this.presence.signal)
+  }
+
+  /** Makes one attempt. If it fails, as at a server of 0.9, close deregisters before it waits. */
+  drain() {
+    const attempt = async () => {
+      const deadline = now() + STALE_AFTER
+      if (this.internals.inOutage()) return
+      if (this.grant) await this.report({ status: 'draining' }, STALE_AFTER)
+      else if (this.defined && (await this.findOwner(STALE_AFTER)) === 'self') {
+        await this.client.request('PUT', this.agentPath, { body: { ...this.definition, draining: true }, timeout: timeLeft(deadline) })
+      } else return
+      this.outSince = now()
+    }
+    return (this.draining ??= attempt().catch(() => {}))
+  }
+
+  close() {
+    const leave = async () => {
+      const began = now()
+      // After stop, successive calls must not each wait for the delay.
+      const all = this.client.stopped.aborted ? [...registrations].filter((r) => r.client === this.client) : [this]
+      await Promise.all(all.map((r) => r.drain()))
+      const [drained, spent] = [this.outSince > 0, now() - began]
+      await this.awaitCallers()
+
+      this.done.abort()
+      registrations.delete(this)
+      if (registrations.size === 0) process.off('SIGTERM', terminate)
+      wakeReaders()
+      await this.internals.release((timeout) => this.remove(timeout), RELEASE_WAIT - spent)
+      this.presence.abort()
+      if (!drained) await this.awaitCallers()
+    }
+    return (this.closing ??= leave())
+  }
+
+  /** Waits until no resolver has the instance in its cache. */
+  async awaitCallers() {
+    if (!this.outSince) return
+    let seconds = this.drainDelay
+    if (seconds === undefined) {
+      const path = `/v1/heard?service=${quote(this.service)}&rev=1&wait=0`
+      const heard = await this.client.request('GET', path, { timeout: STALE_AFTER }).catch(() => {}) // it may be forbidden
+      seconds = Math.max(heard?.ttl ?? 0, DNS_TTL) + 1
+    }
+    await sleep(timeLeft(this.outSince + seconds))
+  }
+
+  /** @param {number} timeout */
+  async remove(timeout) {
+    const deadline = now() + timeout
+    // A running refresh may create the entry.
+    if (await Promise.race([this.refreshing, delay(timeout * 1000, true, { ref: false })])) throw new MusterError(0, 'timed out')
+    if (this.grant) await this.client.request('DELETE', `/v1/leases/${this.grant.lease}`, { timeout: timeLeft(deadline) })
+    else if (this.atAgent && (await this.findOwner(timeLeft(deadline))) === 'self') {
+      await this.client.request('DELETE', this.agentPath, { timeout: timeLeft(deadline) })
+    } else return
+    this.outSince ||= now()
   }
 
   /**
@@ -988,6 +1169,45 @@ function ownInstances() {
   return [...new Set(names)].join(' ') || undefined
 }
 
+/**
+ * Closes the registrations before SIGTERM ends the program. It is the first listener, and is removed before it runs,
+ * because libraries such as signal-exit end the program only if they see no other.
+ */
+function terminate() {
+  if (process.listenerCount('SIGTERM') > 0) return
+  const first = now()
+  const end = () => {
+    process.off('SIGTERM', again).kill(process.pid, 'SIGTERM')
+    process.exit(128 + constants.signals.SIGTERM) // a container's first process ignores the signal
+  }
+  const again = () => now() - first > REPEAT && end()
+  process.on('SIGTERM', again)
+  void Promise.allSettled([...registrations].map((r) => r.close())).then(end)
+}
+
+/** Names this host, from which a member derives the default node of a registration. */
+function hostHeaders() {
+  const [host, { env }] = [hostname(), process]
+  let pod = ''
+  if (env.KUBERNETES_SERVICE_HOST || env.POD_NAMESPACE) {
+    const hosts = existsSync('/etc/hosts') ? readFileSync('/etc/hosts', 'utf8') : ''
+    pod = env.POD_NAME || (!host.includes('.svc.') && hosts.startsWith('# Kubernetes-managed hosts file.\n') ? host : '')
+  }
+  return { 'Muster-Host': quote(host), 'Muster-Pod': quote(pod) }
+}
+
+/** Returns the URL of a route, and the path of the server's Unix socket, if any. @param {string} server @param {string} path */
+function locate(server, path) {
+  const socketPath = /^unix:(?:\/\/)?(.*)/.exec(server)?.[1]
+  return { url: new URL(path, socketPath ? 'http://localhost' : server), socketPath }
+}
+
+/** @param {string} endpoint */
+function reportSilence(endpoint) {
+  if (!silent.has(endpoint)) warn(`${endpoint} has not responded for ${STALE_AFTER} s; still waiting`)
+  silent.add(endpoint)
+}
+
 function wakeReaders() {
   for (const reader of readers) reader.wake()
 }
@@ -1012,19 +1232,20 @@ function reportExit(status) {
 
 /**
  * Sends a request from another thread and waits for it, because the event loop has ended.
- * @param {string} url @param {string | undefined} auth @param {ReturnType<typeof readCA>} ca @param {object} body
+ * @param {ReturnType<typeof locate>} route @param {string | undefined} auth @param {ReturnType<typeof readCA>} ca
+ * @param {object} body
  */
-function sendAtExit(url, auth, ca, body) {
+function sendAtExit({ url, socketPath }, auth, ca, body) {
   const script = `
-    const { url, auth, ca, body, done } = require('node:worker_threads').workerData
+    const { url, socketPath, auth, ca, body, done } = require('node:worker_threads').workerData
     const finish = () => { Atomics.store(done, 0, 1); Atomics.notify(done, 0) }
     const secureContext = ca && require('node:tls').createSecureContext({ ca: ca.only })
     for (const pem of ca?.added ?? []) secureContext.context.addCACert(pem)
     const { request } = require(url.startsWith('https:') ? 'node:https' : 'node:http')
-    request(url, { method: 'POST', auth, secureContext, agent: false }, finish).on('error', finish).end(body)`
+    request(url, { method: 'POST', socketPath, auth, secureContext, agent: false }, finish).on('error', finish).end(body)`
   try {
     const done = new Int32Array(new SharedArrayBuffer(4))
-    const workerData = { url, auth, ca, body: JSON.stringify(body), done }
+    const workerData = { url: url.href, socketPath, auth, ca, body: JSON.stringify(body), done }
     new Worker(script, { eval: true, execArgv: [], workerData }).unref()
     Atomics.wait(done, 0, 0, millis(EXIT_WAIT))
   } catch (error) {
@@ -1126,4 +1347,6 @@ const warn = (message) => console.warn('muster:', message)
 const encode = (key) => Buffer.from(key).toString('base64')
 const quote = encodeURIComponent
 const now = () => performance.now() / 1000
+/** @param {number} deadline */
+const timeLeft = (deadline) => Math.max(deadline - now(), 0)
 const pause = () => 0.5 + Math.random()

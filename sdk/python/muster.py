@@ -47,6 +47,9 @@ REPEAT = 0.25  # seconds within which two signals count as one; timeout(1) sends
 _RELEASE_WAIT = 8  # seconds for which a release delays its caller; supervisors kill after 10
 _RELEASE_LIMIT = 600  # seconds for which it then continues in the background; leases outlast an outage
 _VERIFY_EVERY = 3  # seconds between requests that verify that the agent still has a registration
+_CHECK_EVERY = 2  # seconds between a program's checks of its own port, and their timeout
+_DNS_TTL = 5  # seconds for which resolvers keep an answer, unless the service has a longer TTL
+_NO_PRESENCE = 60  # seconds between requests for presence at a server that refuses them
 _REPORT_TTL = 10  # seconds after which a rollout notices that a reader has crashed
 _EXIT_WAIT = 3  # seconds for which a final report may delay an exit
 _MAX_SILENCE = 30  # seconds after which a subscription reconnects; the server sends a line every 10
@@ -64,6 +67,9 @@ _task_locks: dict[object, tuple[asyncio.AbstractEventLoop, object, str]] = {}
 
 # The sockets of the requests in progress.
 _sockets: set[socket.socket] = set()
+
+# The endpoints that have been reported as silent, until they respond.
+_silent: set[str] = set()
 
 # The settings that this process follows, and that a forked child inherits.
 _followed: list["_ConfigReader"] = []
@@ -152,7 +158,7 @@ class Item(Hold):
 class Client:
     """A client of a member or of this host's agent. The arguments default to environment variables:
 
-    url       MUSTER            a member, or the agent's http-listen
+    url       MUSTER            a member, or the agent's http-listen, which may be unix:PATH
     keys_url  MUSTER_KEYS       the agent's etcd-listen; by default url, with port 2379 in place of 8521
     login     MUSTERCTL_USER    NAME:PASSWORD; programs with local roles need none
     ca        MUSTERCTL_CACERT  a PEM file; the argument replaces the default CAs, and the variable adds to them
@@ -161,8 +167,8 @@ class Client:
     def __init__(self, url: str = "", keys_url: str = "", login: str = "", ca: str | os.PathLike[str] = "") -> None:
         self.url = url or os.environ.get("MUSTER") or "http://127.0.0.1:2379"
         self.keys_url = keys_url or os.environ.get("MUSTER_KEYS") or self.url.replace(":8521", ":2379")
-        if not all(u.startswith(("http://", "https://")) for u in (self.url, self.keys_url)):
-            raise ValueError("Muster's URLs must begin with http:// or https://")
+        if not all(u.startswith(("http://", "https://", "unix:")) for u in (self.url, self.keys_url)):
+            raise ValueError("Muster's URLs must begin with http:// or https://, or be unix:PATH")
 
         login = login or os.environ.get("MUSTERCTL_USER", "")
         if login and ":" not in login:
@@ -240,41 +246,33 @@ class Client:
 
     @contextlib.contextmanager
     def register(
-        self, service: str, instance: str, addr: str, port: int, *, check: bool = False, **fields: Any
+        self,
+        service: str,
+        instance: str,
+        addr: str,
+        port: int,
+        *,
+        check: bool = False,
+        drain_delay: float | datetime.timedelta | None = None,
+        **fields: Any,
     ) -> Iterator[None]:
         """Keeps an instance registered until the block ends. It does not wait for an outage to end.
 
-        With check, the agent keeps the instance out of lookups while nothing listens on the port.
+        With check, the instance is out of lookups while nothing listens on the port.
+
+        The end of the block drains the instance, waits for drain_delay seconds and deregisters it, so stop the server
+        after the block. The default delay is the DNS TTL plus 1 s. An error in the block deregisters at once.
+        A SIGTERM that has no handler drains too, and then ends the program.
         """
-        registration = _Registration(self, service, instance, addr, port, check, fields)
-
-        def refresh(first: bool = False) -> float:
+        delay = None if drain_delay is None else _to_seconds(drain_delay)
+        registration = _Registration(self, service, instance, addr, port, check, delay, fields)
+        registration.start()
+        with _finally(registration.close):
             try:
-                return registration.refresh(STALE_AFTER if first else TIMEOUT)
-            except Error as error:
-                if first and not error.transient:
-                    raise
-                log.warning("registration of %s: %s", service, error)
-                return _pause()
-
-        refresher: threading.Thread
-
-        def remove(timeout: float) -> None:
-            deadline = time.monotonic() + timeout
-            if not registration.grant:  # a running refresh may create the entry
-                refresher.join(timeout)
-                if refresher.is_alive():
-                    raise Error(0, "timed out")
-            registration.remove(deadline)
-
-        def release() -> None:
-            _registrations.discard(registration)
-            self._release(service, remove)
-
-        delay = refresh(first=True)
-        _registrations.add(registration)
-        with _finally(release), _repeating(delay, refresh) as refresher:
-            yield
+                yield
+            except Exception as error:
+                registration.failed = not isinstance(error, Stopped)
+                raise
 
     def watch(self, key: str, allow_stale: bool = True) -> Iterator[Setting]:
         """Yields the key's state, and then the latest one after each change, through any outage."""
@@ -614,7 +612,7 @@ class Client:
         with _finally(lambda: set_deadline(0)), _repeating(hold.ttl / 4, renew):
             yield
 
-    def _release(self, name: str, remove: Callable[[float], object]) -> bool:
+    def _release(self, name: str, remove: Callable[[float], object], wait: float = _RELEASE_WAIT) -> bool:
         """Repeats remove, which takes a timeout, through an outage. Reports whether there was nothing to remove."""
         statuses: list[int] = []
         owner = os.getpid()
@@ -637,7 +635,7 @@ class Client:
             return False
 
         # Nested blocks must not each wait for the same outage.
-        if not settle(0.5 if self._late_release.is_alive() else _RELEASE_WAIT) and not sys.is_finalizing():
+        if not settle(0.5 if self._late_release.is_alive() else wait) and not sys.is_finalizing():
             late = self._late_release = _new_thread(settle, _RELEASE_LIMIT)
             with contextlib.suppress(RuntimeError):  # the program is exiting
                 late.start()
@@ -715,52 +713,128 @@ class Client:
         timeout: float,
         stop: Callable[[], bool] | None = None,
         stream: bool = False,
+        held: Callable[[socket.socket], object] | None = None,
     ) -> Iterator[http.client.HTTPResponse]:
-        """Sends a request. stop ends the wait for the response, and with stream also the wait for its body."""
-        url = urllib.parse.urlsplit(self.keys_url if path.startswith("/v3/") else self.url)
+        """Sends a request. stop ends the wait for the response, and with stream also the wait for its body.
+
+        held makes it a request for presence, and gets the socket.
+        """
+        base = self.keys_url if path.startswith("/v3/") else self.url
+        url = urllib.parse.urlsplit(base)
+        endpoint = base if url.scheme == "unix" else url.netloc
         connect: Callable[..., http.client.HTTPConnection] = http.client.HTTPConnection
         if url.scheme == "https":
             connect = functools.partial(http.client.HTTPSConnection, context=self._tls)
+        elif url.scheme == "unix":
+            connect = _UnixConnection
         if body is not None and not isinstance(body, bytes):
             body = json.dumps(body).encode()
+        headers = {**self._headers, **_host_headers()} if method == "PUT" else self._headers
 
         unsent = True
         try:
-            with contextlib.closing(connect(url.netloc, timeout=timeout)) as connection, _connected(connection):
-                unsent = False
-                connection.request(method, path, body, self._headers)
-                sock = connection.sock
+            with contextlib.closing(connect(endpoint, timeout=timeout)) as connection, _connected(connection, endpoint):
+                unsent, sock = False, connection.sock
+                if held:
+                    path += _prepare_hold(sock)
+                    held(sock)
+                connection.request(method, path, body, headers)
                 with http.client.HTTPResponse(sock, method=method) as response, _finally(lambda: _hang_up(sock)):
                     if stop:
                         _await_response(sock, response, timeout, stop)
+                    elif not held and STALE_AFTER < timeout <= 2 * TIMEOUT:
+                        _report_slow_response(sock, endpoint, timeout)
                     response.begin()
+                    _silent.discard(endpoint)
                     if response.status >= 300:
                         raise Error(response.status, response.read().decode(errors="replace").strip())
                     with _interrupting(sock, stop) if stream and stop else contextlib.nullcontext():
                         yield response
         except (OSError, http.client.HTTPException, json.JSONDecodeError) as error:
-            failure = Error(0, f"{url.netloc}: {error}")
+            failure = Error(0, f"{endpoint}: {error}")
             if isinstance(error, ssl.SSLError) and "CERTIFICATE" in str(error):
-                failure = Error(0, f"{url.netloc}: {error}: check the certificate, and ca or MUSTERCTL_CACERT")
+                failure = Error(0, f"{endpoint}: {error}: check the certificate, and ca or MUSTERCTL_CACERT")
                 failure.transient = False
             failure._unsent = unsent
             raise failure from error
 
 
+class _UnixConnection(http.client.HTTPConnection):
+    def __init__(self, url: str, timeout: float) -> None:
+        super().__init__("localhost", timeout=timeout)
+        self.path = url.removeprefix("unix:").removeprefix("//")
+
+    def connect(self) -> None:
+        self.sock = socket.socket(socket.AF_UNIX)
+        self.sock.settimeout(self.timeout)
+        self.sock.connect(self.path)
+
+
+class _Presence:
+    """Holds a request open, so that the server notices at once when this process dies."""
+
+    def __init__(self, client: Client, path: str) -> None:
+        self.client, self.path, self.owner = client, path + "/presence", os.getpid()
+        self.closed = threading.Event()
+        self.sock: socket.socket | None = None
+        _new_thread(self.hold).start()
+
+    def hold(self) -> None:
+        delay = 0.0
+        while not self.closed.wait(delay) and os.getpid() == self.owner:
+            began = time.monotonic()
+            try:
+                with self.client._open("GET", self.path, None, TIMEOUT, held=self.adopt) as response:
+                    while response.read(1):
+                        pass
+            except Error as error:
+                if not error.transient and "register again" not in str(error):
+                    delay = _NO_PRESENCE  # the lease or the agent's check still ends the traffic
+                    continue
+            delay = _pause() / (10 if time.monotonic() - began > 1 else 1)
+
+    def adopt(self, sock: socket.socket) -> None:
+        self.sock = sock
+        if self.closed.is_set():
+            raise ConnectionAbortedError("the registration has ended")
+
+    def close(self) -> None:
+        """Counts as a goodbye if the registration has been removed, and otherwise as a crash."""
+        self.closed.set()
+        if self.sock:
+            with contextlib.suppress(OSError):
+                socket.socket.shutdown(self.sock, socket.SHUT_RDWR)
+
+
 class _Registration:
-    """An instance that the agent checks, or else one that a lease keeps."""
+    """An instance that the agent checks, or else one that a lease keeps and this process may check."""
 
     def __init__(
-        self, client: Client, service: str, instance: str, addr: str, port: int, check: bool, fields: dict[str, Any]
+        self,
+        client: Client,
+        service: str,
+        instance: str,
+        addr: str,
+        port: int,
+        check: bool,
+        delay: float | None,
+        fields: dict[str, Any],
     ) -> None:
-        self.request, self.check = client.request, check
+        self.client, self.request, self.owner = client, client.request, os.getpid()
+        self.service, self.address, self.check, self.delay = service, (addr, port), check, delay
         self.path = f"/v1/services/{_quote(service)}/instances/{_quote(instance)}"
-        self.body = {"endpoints": [{"name": "http", "addr": addr, "port": port}], **fields}
+        self.body: dict[str, Any] = {"endpoints": [{"name": "http", "addr": addr, "port": port}], **fields}
         self.grant: dict[str, Any] = {}
+        self.renew_at = 0.0
         self.name = f"{service}/{instance}"  # in the registry
+        self.presence: _Presence | None = None
+        self.health: dict[str, str] = {}  # by this process's check; empty until the first one
+        self.reported: dict[str, str] = {}
+        self.missed = False  # whether the last check has failed
 
         # An agent's IDs must be unique across services. The check's ID identifies this registration.
         name, _, ns = service.lower().partition(".")
+        self.at_agent = check
         self.agent_path = "/v1/agent/services/" + _quote(f"{service}-{instance}".lower())
         self.check_id = f"port-{uuid.uuid4().hex[:8]}"
         checks = [{"id": self.check_id, "tcp": "http"}, *fields.get("checks", [])]
@@ -769,39 +843,144 @@ class _Registration:
         self.definition.pop("ttl", None)
         self.defined = self.warned = False
 
+        self.running = contextlib.ExitStack()
+        self.draining = threading.Lock()  # the end of the block and SIGTERM may coincide
+        self.leaving = self.failed = False
+        self.out_since = 0.0  # when this process took the instance out of lookups
+
+    def start(self) -> None:
+        self.refresher = self.running.enter_context(_repeating(self.try_refresh(first=True), self.try_refresh))
+        _registrations.add(self)
+        _Terminator.install()
+
+    def try_refresh(self, first: bool = False) -> float:
+        try:
+            return self.refresh(STALE_AFTER if first else TIMEOUT)
+        except Error as error:
+            if first and not error.transient:
+                raise
+            if not self.leaving:
+                log.warning("registration of %s: %s", self.service, error)
+            return _pause()
+
     def refresh(self, timeout: float) -> float:
         """Returns the delay before the next call. It never takes the ID back from a later program."""
         try:
-            if self.check:
-                owner = self.find_owner(timeout) if self.defined else "nobody"
-                if owner == "other" and not self.warned:
-                    log.warning("a later registration has replaced %s: give each copy its own ID", self.agent_path)
-                    self.warned = True
-                if owner == "nobody":
-                    stored = self.request("PUT", self.agent_path, self.definition, timeout)
-                    self.name = "{service}.{namespace}/{instance}".format_map(stored)
-                    self.defined = True
-                return _VERIFY_EVERY
-            if self.grant:
-                self.request("POST", f"/v1/leases/{self.grant['lease']}/renew")
-            else:
-                self.grant = self.request("PUT", self.path, self.body, timeout)
-            return float(self.grant["renew_every"])
+            return self.refresh_definition(timeout) if self.at_agent else self.refresh_lease(timeout)
         except Error as error:
-            if error.status == 404 and self.check:
-                log.warning("only an agent's services API can check a port; registering without the check")
-                self.check = False
+            if error.status == 404 and self.at_agent:  # the server has no services API
+                self.at_agent = False
                 self.body.pop("deregister_after", None)
                 return self.refresh(timeout)
-            if error.status == 404:
+            if error.status == 404 and not self.leaving:
                 self.grant = {}
             raise
 
-    def remove(self, deadline: float) -> None:
+    def refresh_definition(self, timeout: float) -> float:
+        owner = self.find_owner(timeout) if self.defined else "nobody"
+        if owner == "other" and not self.warned:
+            log.warning("a later registration has replaced %s: give each copy its own ID", self.agent_path)
+            self.warned = True
+        if owner == "nobody" and not self.leaving:
+            stored = self.request("PUT", self.agent_path, self.definition, timeout)
+            self.name = "{service}.{namespace}/{instance}".format_map(stored)
+            self.defined = True
+            self.hold(self.agent_path)
+        return _VERIFY_EVERY
+
+    def refresh_lease(self, timeout: float) -> float:
+        if self.check and not self.leaving:
+            self.check_port()
+        if not self.grant:
+            if self.leaving:
+                return _VERIFY_EVERY
+            self.grant = self.request("PUT", self.path, {**self.body, **self.health}, timeout)
+            self.reported, self.renew_at = self.health, time.monotonic() + self.grant["renew_every"]
+            self.hold(f"/v1/leases/{self.grant['lease']}")
+        elif time.monotonic() >= self.renew_at:
+            self.request("POST", f"/v1/leases/{self.grant['lease']}/renew")
+            self.renew_at = time.monotonic() + self.grant["renew_every"]
+        if self.health != self.reported:
+            self.report(self.health, timeout)
+            self.reported = self.health
+        delay = _time_left(self.renew_at)
+        return min(delay, _CHECK_EVERY / (8 if self.missed else 1)) if self.check else delay
+
+    def check_port(self) -> None:
+        """Updates health. A port that has passed must fail twice in a row."""
+        try:
+            socket.create_connection(self.address, _CHECK_EVERY).close()
+            self.health, self.missed = {key: self.body[key] for key in ("status", "reason") if key in self.body}, False
+            self.health.setdefault("status", "passing")
+        except OSError as error:
+            if self.missed or not self.health:
+                if not isinstance(error, ConnectionRefusedError) and self.health.get("status") != "critical":
+                    log.warning("%s gets no traffic, because its check cannot connect: %s", self.name, error)
+                self.health = {"status": "critical", "reason": "the port accepts no connection"}
+            self.missed = True
+
+    def report(self, health: dict[str, str], timeout: float) -> None:
+        self.request("PUT", f"{self.path}/health", {**health, "lease": self.grant.get("lease", "0")}, timeout)
+
+    def hold(self, path: str) -> None:
+        if self.presence:
+            self.presence.close()
+        self.presence = _Presence(self.client, path) if path else None
+
+    def drain(self) -> None:
+        """Makes one attempt. If it fails, as at a server of 0.9, close deregisters before it waits."""
+        with self.draining, contextlib.suppress(Error):
+            first, self.leaving, deadline = not self.leaving, True, time.monotonic() + STALE_AFTER
+            if not first or self.failed or self.client._late_release.is_alive():
+                return
+            if self.grant:
+                self.report({"status": "draining"}, STALE_AFTER)
+            elif self.defined and self.find_owner(STALE_AFTER) == "self":
+                self.request("PUT", self.agent_path, {**self.definition, "draining": True}, _time_left(deadline))
+            else:
+                return
+            self.out_since = time.monotonic()
+
+    def close(self) -> None:
+        began = time.monotonic()
+        for other in _registrations.copy():  # nested blocks must not each wait for the delay
+            if other is self or (self.client._stopped_in and (other.client, other.owner) == (self.client, self.owner)):
+                other.drain()
+        drained, spent = bool(self.out_since), time.monotonic() - began
+        try:
+            self.await_callers()
+        finally:  # also after a second Ctrl-C
+            self.running.close()
+            _registrations.discard(self)
+            with _finally(_Terminator.uninstall), _finally(lambda: self.hold("")):
+                self.client._release(self.service, self.remove, max(_RELEASE_WAIT - spent, 0.5))
+        if not drained:
+            self.await_callers()
+
+    def await_callers(self) -> None:
+        """Waits until no resolver has the instance in its cache."""
+        if self.failed or not self.out_since:
+            return
+        ttl = _DNS_TTL
+        if self.delay is None:
+            with contextlib.suppress(Error):  # the program may not be allowed to read its service
+                query = f"service={_quote(self.service)}&rev=1&wait=0"
+                ttl = max(self.request("GET", f"/v1/heard?{query}", None, STALE_AFTER)["ttl"], ttl)
+        time.sleep(_time_left(self.out_since + (ttl + 1 if self.delay is None else self.delay)))
+
+    def remove(self, timeout: float) -> None:
+        deadline = time.monotonic() + timeout
+        if not self.grant:  # a running refresh may create the entry
+            self.refresher.join(timeout)
+            if self.refresher.is_alive():
+                raise Error(0, "timed out")
         if grant := self.grant:
             self.request("DELETE", f"/v1/leases/{grant['lease']}", None, _time_left(deadline))
-        elif self.check and self.find_owner(_time_left(deadline)) == "self":
+        elif self.at_agent and self.find_owner(_time_left(deadline)) == "self":
             self.request("DELETE", self.agent_path, None, _time_left(deadline))
+        else:
+            return
+        self.out_since = self.out_since or time.monotonic()
 
     def find_owner(self, timeout: float) -> str:
         """Reports to the check, which gets 409 if it exists. A list would need permission to read all services."""
@@ -813,6 +992,49 @@ class _Registration:
             if error.status != 409:
                 raise
         return "self"
+
+
+class _Terminator:
+    """Handles SIGTERM while this process has registrations, unless the program does. It drains them first."""
+
+    def __init__(self) -> None:
+        self.first = 0.0
+
+    @classmethod
+    def install(cls) -> None:
+        if _main_thread_pid() and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
+            _track_terminations()  # it keeps a new child from missing a signal
+            signal.signal(signal.SIGTERM, cls())
+
+    @classmethod
+    def uninstall(cls) -> None:
+        if _main_thread_pid() and isinstance(signal.getsignal(signal.SIGTERM), cls) and not cls.own():
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+    @staticmethod
+    def own() -> list[_Registration]:
+        return [r for r in _registrations.copy() if r.owner == os.getpid()]
+
+    def __call__(self, number: int, _frame: object) -> None:
+        handler: object = signal.getsignal(number)
+        if handler is not self:
+            return  # the program's own handler has called its predecessor
+        if not self.own() or (self.first and time.monotonic() - self.first > REPEAT):
+            signal.signal(number, signal.SIG_DFL)
+            signal.raise_signal(number)
+        elif not self.first:
+            self.first = time.monotonic()
+            _thread.start_new_thread(self.terminate, ())  # the main thread may be the one that serves
+
+    def terminate(self) -> None:
+        threads = [_new_thread(r.close) for r in self.own()]
+        for thread in threads:
+            thread.start()
+        for thread in threads:
+            thread.join()
+        os.kill(os.getpid(), signal.SIGTERM)
+        time.sleep(REPEAT)
+        os._exit(128 + signal.SIGTERM)  # the main thread is in native code, or this is a container's first process
 
 
 @dataclasses.dataclass(frozen=True)
@@ -1181,6 +1403,8 @@ class _StopHandler:
     def __init__(self, client: Client) -> None:
         self.client, self.owner, self.terminated_at = client, os.getpid(), _track_terminations()
         self.previous = {n: signal.getsignal(n) or signal.SIG_DFL for n in _SIGNALS}
+        if isinstance(self.previous[signal.SIGTERM], _Terminator):
+            self.previous[signal.SIGTERM] = signal.SIG_DFL
         self.first: dict[bool, float] = {}  # terminate lets a loop finish even after a signal to the group
         self.last = 0.0
 
@@ -1300,10 +1524,20 @@ def _track_task_lock(name: str) -> Iterator[float]:
 
 
 @contextlib.contextmanager
-def _connected(connection: http.client.HTTPConnection) -> Iterator[None]:
+def _connected(connection: http.client.HTTPConnection, endpoint: str) -> Iterator[None]:
     """Connects for a request that only this process may continue."""
-    owner = os.getpid()
-    connection.connect()
+    owner, timeout = os.getpid(), connection.timeout or TIMEOUT
+    try:
+        connection.timeout = min(timeout, STALE_AFTER)
+        connection.connect()
+    except TimeoutError:
+        if timeout <= STALE_AFTER:
+            raise
+        _report_silence(endpoint)
+        connection.close()
+        connection.timeout = timeout - STALE_AFTER
+        connection.connect()
+    connection.sock.settimeout(timeout)
     if os.getpid() != owner:
         raise ConnectionAbortedError("the request belongs to the parent process")
     _sockets.add(sock := connection.sock)
@@ -1311,6 +1545,43 @@ def _connected(connection: http.client.HTTPConnection) -> Iterator[None]:
         yield
     finally:
         _sockets.discard(sock)
+
+
+def _report_slow_response(sock: socket.socket, endpoint: str, timeout: float) -> None:
+    with selectors.DefaultSelector() as selector:
+        selector.register(sock, selectors.EVENT_READ)
+        if not selector.select(STALE_AFTER):
+            _report_silence(endpoint)
+            sock.settimeout(timeout - STALE_AFTER)
+
+
+def _report_silence(endpoint: str) -> None:
+    if endpoint not in _silent:
+        _silent.add(endpoint)
+        log.warning("%s has not responded for %d s; still waiting", endpoint, STALE_AFTER)
+
+
+def _prepare_hold(sock: socket.socket) -> str:
+    """Returns the query of a request for presence. It has no timeout, because closing it would look like a crash."""
+    sock.settimeout(None)
+    if sock.family not in (socket.AF_INET, socket.AF_INET6):
+        return ""
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # finds a connection that a firewall has forgotten
+    for name in "TCP_KEEPIDLE", "TCP_KEEPALIVE", "TCP_KEEPINTVL":  # the second is the first's name on macOS
+        if hasattr(socket, name):
+            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), _VERIFY_EVERY)
+    return f"?port={sock.getsockname()[1]}"  # a server that sees another port is behind a proxy
+
+
+def _host_headers() -> dict[str, str]:
+    """Names this host, from which a member derives the default node of a registration."""
+    host, pod = socket.gethostname(), ""
+    if os.environ.get("KUBERNETES_SERVICE_HOST") or os.environ.get("POD_NAMESPACE"):
+        pod = os.environ.get("POD_NAME", "")
+        with contextlib.suppress(OSError), open("/etc/hosts", "rb") as hosts:
+            if not pod and ".svc." not in host and hosts.readline() == b"# Kubernetes-managed hosts file.\n":
+                pod = host
+    return {"Muster-Host": _quote(host), "Muster-Pod": _quote(pod)}
 
 
 def _disconnect_child() -> None:
@@ -1324,6 +1595,7 @@ def _disconnect_child() -> None:
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_disconnect_child)
     os.register_at_fork(after_in_child=_inherit_settings)
+    os.register_at_fork(after_in_child=_Terminator.uninstall)
 
 
 def _await_response(

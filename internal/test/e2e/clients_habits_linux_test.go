@@ -28,6 +28,7 @@ import (
 type scriptHost struct {
 	*testing.T
 	memberURL, agentURL string
+	agentSocket         string // a URL too
 	agent               *cluster.Daemon
 	env                 []string // of the programs
 }
@@ -39,8 +40,11 @@ func newScriptHost(t *testing.T) *scriptHost {
 	addr := cluster.FreeAddr(t)
 	h := &scriptHost{T: t, memberURL: member.URL(member.Client), agentURL: "http://" + addr}
 	h.env = []string{"PYTHONDONTWRITEBYTECODE=1", "PYTHONPATH=" + must[string](t)(filepath.Abs("../../../sdk/python"))}
+	sockets := must[string](t)(os.MkdirTemp("", "")) //nolint:usetesting // a test's name may be too long for a socket
+	t.Cleanup(func() { os.RemoveAll(sockets) })
+	h.agentSocket = "unix:" + filepath.Join(sockets, "http")
 	h.agent = h.start("", muster, "agent", "--data-dir", t.TempDir(), "--node-name=h1",
-		"--endpoints", member.Client, "--http-listen", addr)
+		"--endpoints", member.Client, "--http-listen", addr+","+h.agentSocket)
 	h.await("/v1/services", `"services"`, true)
 	return h
 }
@@ -285,11 +289,16 @@ func TestScriptsRegisterWithACheck(t *testing.T) {
 		addr := cluster.FreeAddrOn(h.T, "127.0.0.1")
 		_, port, _ := strings.Cut(addr, ":")
 
-		h.Log("a member registers without the check")
+		h.Log("at a member, the program runs the check")
 		d := h.hold(h.memberURL, port, "check")
-		h.awaitListed(port, true)
-		h.stop(d)
+		h.await("/v1/services/web?status=any", "CRITICAL", true)
 		h.awaitListed(port, false)
+		own := must[net.Listener](h.T)(net.Listen("tcp", addr))
+		h.awaitListed(port, true)
+		own.Close()
+		h.awaitListed(port, false)
+		h.stop(d)
+		h.await("/v1/services/web?status=any", `"port":`+port, false)
 
 		h.Log("a program leaves its successor's entry alone")
 		old := h.hold(h.agentURL, "1", "check")

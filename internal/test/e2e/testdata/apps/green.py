@@ -50,7 +50,7 @@ class Forks(unittest.TestCase):
         put("1")
         client.config("setting", applied.append)
         client.put("jobs", "x")
-        with client.register("web", "1", "127.0.0.1", 80, ttl=6), client.lock("parent", ttl=10):
+        with client.register("web", "1", "127.0.0.1", 80, drain_delay=0, ttl=6), client.lock("parent", ttl=10):
             client.work("jobs", handle, ttl=10)
 
     def test_a_child_does_not_continue_the_waits_of_its_parent(self):

@@ -54,7 +54,7 @@ class Forks(Case):
 
     def test_a_child_releases_no_lock_or_registration(self):
         def run():
-            with self.client.register(self.name, "one", "127.0.0.1", 1), self.client.lock(self.name):
+            with self.client.register(self.name, "one", "127.0.0.1", 1, drain_delay=0), self.client.lock(self.name):
                 eventually(lambda: self.client.lookup(self.name))
                 for end in self.endings:
                     if os.fork() == 0:

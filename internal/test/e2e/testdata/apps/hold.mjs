@@ -12,6 +12,6 @@ async function hold() {
   await once(client.stopped, 'abort')
 }
 
-const deregister = await client.register(name, ID, '127.0.0.1', Number(port), { check: mode === 'check', ttl: 300 })
+const deregister = await client.register(name, ID, '127.0.0.1', Number(port), { check: mode === 'check', drainDelay: 0, ttl: 300 })
 await client.lock(name + port, hold, { ttl: Number(TTL) })
 await deregister()

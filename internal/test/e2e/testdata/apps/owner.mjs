@@ -9,5 +9,4 @@ await client.config(process.argv[2], (data) => String(data) === '2' && finish())
 const leased = await client.register('web', 'leased', '127.0.0.1', 1)
 const checked = await client.register('web', 'checked', '127.0.0.1', 1, { check: true })
 await done
-await checked()
-await leased()
+await Promise.all([checked(), leased()])

@@ -14,6 +14,7 @@ def apply(data: bytes) -> None:
 
 client = muster.Client()
 client.config(sys.argv[1], apply)
-with client.register("web", "leased", "127.0.0.1", 1), client.register("web", "checked", "127.0.0.1", 1, check=True):
-    done.wait()
+with client.register("web", "leased", "127.0.0.1", 1, drain_delay=0):
+    with client.register("web", "checked", "127.0.0.1", 1, check=True):
+        done.wait()
 threading.Event().wait()

@@ -1,0 +1,157 @@
+package e2e
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/client/localnode"
+	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
+)
+
+// A scriptServer is a running server.py or server.mjs of testdata/apps.
+type scriptServer struct {
+	*cluster.Daemon
+	addr, path string // the path is that of its instance
+}
+
+func (h holdScript) serve(server, id, mode string) scriptServer {
+	addr := cluster.FreeAddrOn(h.T, "127.0.0.1")
+	_, port, _ := strings.Cut(addr, ":")
+	d := h.start(server, h.program, strings.Replace(h.file, "hold", "server", 1), id, port, mode)
+	if mode == "check" && (server == h.agentURL || server == h.agentSocket) {
+		id = "h1-web-" + id
+	}
+	return scriptServer{d, addr, "/v1/services/web/instances/" + id}
+}
+
+// serveOnEveryRoute returns servers that get traffic.
+func (h holdScript) serveOnEveryRoute() (all []scriptServer) {
+	for name, server := range map[string]string{"member": h.memberURL, "agent": h.agentURL, "unix": h.agentSocket} {
+		for _, mode := range []string{"lease", "check"} {
+			all = append(all, h.serve(server, name+"-"+mode, mode))
+		}
+	}
+	for _, s := range all {
+		s.Await(h.T, time.Minute, "serving")
+		h.await(s.path, `"status":"PASSING"`, true)
+	}
+	return all
+}
+
+func TestScriptsServeUntilCachedAnswersHaveExpired(t *testing.T) {
+	t.Parallel()
+	forEachHoldScript(t, func(h holdScript) {
+		all, began := h.serveOnEveryRoute(), time.Now()
+		for _, s := range all {
+			s.Signal(h.T, syscall.SIGTERM)
+		}
+		for _, s := range all {
+			h.await(s.path, `"status":"DRAINING"`, true)
+		}
+		for ; time.Since(began) < 5*time.Second; time.Sleep(200 * time.Millisecond) {
+			for _, s := range all {
+				if (&scriptHost{T: h.T, agentURL: "http://" + s.addr}).send(http.MethodGet, "/") == "" {
+					h.Fatalf("%s stopped serving after %v", s.path, time.Since(began))
+				}
+			}
+		}
+		for _, s := range all {
+			s.Wait(h.T, time.Minute)
+			h.await(s.path, "is not registered", true)
+		}
+	})
+}
+
+func TestKilledScriptsLeaveLookupsLongBeforeTheirLeasesEnd(t *testing.T) {
+	t.Parallel()
+	forEachHoldScript(t, func(h holdScript) {
+		all := h.serveOnEveryRoute()
+		if h.program == "python3" {
+			parent := h.serve(h.memberURL, "parent", "fork")
+			parent.Await(h.T, time.Minute, "serving")
+			all = append(all, parent)
+		}
+		time.Sleep(time.Second) // nothing shows that a request for presence has been accepted
+
+		member := localnode.OfRemote(must[string](h.T)(os.Hostname()), "")
+		for _, s := range all {
+			node := "h1"
+			if strings.Contains(s.path, "member") || strings.Contains(s.path, "parent") {
+				node = member
+			}
+			h.await(s.path, fmt.Sprintf(`"node":%q`, node), true)
+			s.Signal(h.T, syscall.SIGKILL)
+			h.await(s.path, `"status":"PASSING"`, false)
+		}
+	})
+}
+
+func TestScriptsDeregisterBeforeTheyWaitAtAServerThatCannotDrain(t *testing.T) {
+	t.Parallel()
+	forEachHoldScript(t, func(h holdScript) {
+		var held atomic.Int32
+		proxy := h.newProxy()
+		released := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+			body, _ := io.ReadAll(q.Body)
+			switch q.Body = io.NopCloser(bytes.NewReader(body)); {
+			case strings.HasSuffix(q.URL.Path, "/presence"):
+				held.Add(1)
+				http.Error(w, `{"error":"there is no route"}`, http.StatusNotFound)
+			case bytes.Contains(body, []byte("draining")):
+				w.WriteHeader(http.StatusBadRequest)
+			default:
+				proxy.ServeHTTP(w, q)
+			}
+		}))
+		defer released.Close()
+
+		s := h.serve(released.URL, "one", "lease")
+		s.Await(h.T, time.Minute, "serving")
+		began := time.Now()
+		s.Signal(h.T, syscall.SIGTERM)
+		h.await(s.path, "is not registered", true)
+		s.Wait(h.T, time.Minute)
+		if time.Since(began) < 6*time.Second || held.Load() > 1 {
+			h.Errorf("the program ended after %v and %d requests for presence", time.Since(began), held.Load())
+		}
+	})
+}
+
+func TestAnErrorInPythonsBlockDeregistersWithoutADelay(t *testing.T) {
+	t.Parallel()
+	prereq.Programs(t, "python3")
+	h := newScriptHost(t)
+	const script = `import muster
+with muster.Client().register("web", "one", "127.0.0.1", 1, drain_delay=3600):
+    raise ValueError("broken")`
+	if d := h.start(h.memberURL, "python3", "-c", script); d.Wait(t, time.Minute).Success() {
+		t.Error("the error was lost")
+	}
+	h.await("/v1/services/web/instances/one", "is not registered", true)
+}
+
+func TestScriptsSayThatAServerIsSilent(t *testing.T) {
+	t.Parallel()
+	forEachHoldScript(t, func(h holdScript) {
+		silent := must[net.Listener](h.T)(net.Listen("tcp", "127.0.0.1:0"))
+		defer silent.Close()
+		command := []string{"python3", "-c", `import muster; muster.Client().lookup("web")`}
+		if h.program == "node" {
+			command = []string{"node", "--input-type=module", "--eval", `
+				import { Client } from '../../../sdk/node/muster.mjs'
+				await new Client().lookup('web')`}
+		}
+		h.start("http://"+silent.Addr().String(), command...).Await(h.T, time.Minute, "has not responded for 3 s")
+	})
+}

@@ -10,8 +10,9 @@ import (
 
 // These match the name under which a process runs.
 var (
-	quitServers = regexp.MustCompile(`^(nginx|nginx-debug|openresty|php-fpm[0-9.]*)$`)
-	intServers  = regexp.MustCompile(`^(postgres|postmaster)$`)
+	quitServers = regexp.MustCompile(`^(nginx|nginx-debug|openresty|php-fpm[0-9.]*):?$`)
+	// Only PostgreSQL's children have titles. On SIGINT, one of them writes the final checkpoint.
+	intServers = regexp.MustCompile(`^(postgres|postmaster)$`)
 	// A relay passes each signal on to its only child.
 	relays = regexp.MustCompile(`^(tini|tini-static|docker-init|dumb-init|catatonit|timeout|sudo)$`)
 	shells = regexp.MustCompile(`^(sh|ash|bash|dash|ksh|zsh)$`)

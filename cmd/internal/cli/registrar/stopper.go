@@ -15,6 +15,9 @@ import (
 const (
 	// headStart is how long the command has to close its ports before other processes are signalled.
 	headStart = time.Second
+	// requestGrace is how long a server that would die of the signal may go on serving. With the
+	// drain, it fits in the ten seconds that container runtimes allow.
+	requestGrace = 5 * time.Second
 	// trafficPoll is how often a stop checks whether the connections have ended.
 	trafficPoll = 100 * time.Millisecond
 )
@@ -69,6 +72,7 @@ func (s *stopper) signalInStages(members []procinfo.Process, half <-chan time.Ti
 	ports := observe(s.policy.ports, members)
 	s.pending = slices.DeleteFunc(slices.Clone(members), func(p procinfo.Process) bool { return p.ID == s.cmd.pid })
 	survives := s.signalCommand()
+	grace := time.After(requestGrace)
 
 	for wait := headStart; ; wait = trafficPoll {
 		select {
@@ -80,18 +84,50 @@ func (s *stopper) signalInStages(members []procinfo.Process, half <-chan time.Ti
 		case <-half:
 			s.signalPending(everyProcess)
 			return
+		case <-grace:
+			s.signalServers(ports, members)
 		case <-time.After(wait):
 		}
 
 		// A process that has closed its listener is stopping, and may give up on a further signal.
 		members, _ = group(s.cmd.pid).membersAndServers()
 		if wait == headStart && ports.listens(members...) {
-			s.signalPending(func(p procinfo.Process) bool { return p.Handles(s.signalFor(p)) && !ports.hasClosed(p) })
+			s.signalHandlers(ports, members)
 		}
 		if len(s.pending) > 0 && !ports.isConnected(members) {
 			s.signalPending(func(p procinfo.Process) bool { return !ports.hasClosed(p) })
 		}
 	}
+}
+
+// signalHandlers signals the pending processes that handle the signal, except for the workers of a
+// server that has begun to stop or gets the signal now. Node, for one, catches it only to die.
+func (s *stopper) signalHandlers(ports traffic, members []procinfo.Process) {
+	handles := func(p procinfo.Process) bool { return p.Handles(s.signalFor(p)) }
+	stopping := slices.DeleteFunc(slices.Clone(members), func(p procinfo.Process) bool {
+		return !ports.hasClosed(p) && (p.ID == s.cmd.pid || !ports.listened(p) || !handles(p))
+	})
+	isStopping := func(p procinfo.Process) bool { return slices.ContainsFunc(stopping, p.Is) }
+
+	s.signalPending(func(p procinfo.Process) bool {
+		isWorker := hasAncestor(p, members, isStopping) && !ports.listens(p)
+		return !isWorker && handles(p) && !ports.hasClosed(p)
+	})
+}
+
+// signalServers signals the pending processes that still listen, and are no other server's workers.
+// Nothing has told them to stop, so their connections may never end.
+func (s *stopper) signalServers(ports traffic, members []procinfo.Process) {
+	isServer := func(p procinfo.Process) bool { return ports.listened(p) || ports.listens(p) }
+	s.signalPending(func(p procinfo.Process) bool {
+		return ports.listens(p) && !ports.hasClosed(p) && !hasAncestor(p, members, isServer)
+	})
+}
+
+// hasAncestor reports whether p descends, within the members, from one that is selected.
+func hasAncestor(p procinfo.Process, members []procinfo.Process, selected func(procinfo.Process) bool) bool {
+	i := slices.IndexFunc(members, func(m procinfo.Process) bool { return m.ID == p.Parent })
+	return i >= 0 && (selected(members[i]) || hasAncestor(members[i], members, selected))
 }
 
 func everyProcess(procinfo.Process) bool { return true }

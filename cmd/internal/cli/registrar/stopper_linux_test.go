@@ -103,6 +103,51 @@ func TestTheDefaultStopFollowsThePorts(t *testing.T) {
 	}
 }
 
+func TestTheDefaultStopSparesTheWorkersOfAStoppingServer(t *testing.T) {
+	t.Parallel()
+	// The server has a connection, and a worker with a handler. It closes one of its two ports.
+	program := writePython(t, `import os, signal as s, socket, subprocess, time
+main, metrics = (socket.create_server(("127.0.0.1", 0)) for _ in range(2))
+client = socket.create_connection(main.getsockname())
+accepted, _ = main.accept()
+def stop(*_):
+    os.write(1, b"event server\n"); main.close(); time.sleep(2)
+    os.write(1, b"event done\n"); worker.kill(); os._exit(0)
+s.signal(s.SIGTERM, stop)
+worker = subprocess.Popen(["sh", "-c", "trap 'echo event worker' TERM; echo ready; `+idle+`"])
+time.sleep(60)`)
+	sidecar := online(t)
+	for name, script := range map[string]string{
+		"command":   "exec " + program,
+		"trap":      "trap : TERM; " + program,
+		"forwarder": "trap 'kill $!; wait' TERM; " + program + " & wait",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p := launch(t, "registrar", sidecar(script, "--id", name)...)
+			p.await(t, "ready")
+			if got := p.events(t, syscall.SIGTERM); got != "server, done" {
+				t.Errorf("got %q, want one signal for the server and none for its worker", got)
+			}
+		})
+	}
+}
+
+func TestAnIdleClientDoesNotKeepAServerWithoutAHandler(t *testing.T) {
+	t.Parallel()
+	program := writePython(t, `import os, socket, time
+listener = socket.create_server(("127.0.0.1", 0))
+client = socket.create_connection(listener.getsockname())
+accepted, _ = listener.accept()
+print("ready", flush=True)
+time.sleep(2); os.write(1, b"event answer\n"); time.sleep(60)`)
+	p := launch(t, "registrar", online(t)("trap 'echo event trap' TERM; "+program, "--stop-timeout=1h")...)
+	p.await(t, "ready")
+	if got := p.events(t, syscall.SIGTERM); got != "answer, trap" {
+		t.Errorf("got %q, want an answer and then the script's clean-up", got)
+	}
+}
+
 func TestTheDefaultStopLeavesACleanUpAlone(t *testing.T) {
 	t.Parallel()
 	// The program either closes its port or removes its handler, and reports each signal.
@@ -159,6 +204,7 @@ func TestKnownServersGetTheirOwnSignal(t *testing.T) {
 		{"setsid SERVER php-fpm8.2; true", "", syscall.SIGTERM, "QUIT"},
 		{"exec SERVER /usr/bin/postgres", "--kill-mode=mixed", syscall.SIGTERM, "INT"},
 		{"exec SERVER postgres_exporter", "", syscall.SIGTERM, "TERM"},
+		{"SERVER 'postgres: checkpointer'; true", "", syscall.SIGTERM, "TERM"},
 	} {
 		script := strings.ReplaceAll(c.script, "SERVER", "bash "+server)
 		p := launch(t, "registrar", sidecar("ulimit -c 0; "+script, strings.Fields(c.flags)...)...)

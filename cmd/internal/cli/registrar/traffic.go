@@ -12,7 +12,13 @@ import (
 // A traffic observes the ports of a stopping command. Without a socket table, it finds no socket.
 type traffic struct {
 	ports   []uint16
-	holders []int // the processes that listened on the ports when the stop began
+	holders []holder // as they were when the stop began
+}
+
+// A holder is a process that listens on a port.
+type holder struct {
+	pid  int
+	port uint16
 }
 
 // observe returns the traffic of the registered ports. If the processes listen on none of them, the
@@ -26,9 +32,9 @@ func observe(registered []uint16, processes []procinfo.Process) traffic {
 			if !slices.Contains(translated.ports, s.Addr.Port()) {
 				translated.ports = append(translated.ports, s.Addr.Port())
 			}
-			translated.holders = append(translated.holders, p.ID)
+			translated.holders = append(translated.holders, holder{p.ID, s.Addr.Port()})
 			if exact.includes(s) {
-				exact.holders = append(exact.holders, p.ID)
+				exact.holders = append(exact.holders, holder{p.ID, s.Addr.Port()})
 			}
 		}
 	}
@@ -47,9 +53,17 @@ func (t traffic) listens(processes ...procinfo.Process) bool {
 	return holdsAny(processes, slices.DeleteFunc(listeners, func(s sockets.Socket) bool { return !t.includes(s) }))
 }
 
-// hasClosed reports whether p has stopped listening since the stop began.
+// listened reports whether p listened on one of the ports when the stop began.
+func (t traffic) listened(p procinfo.Process) bool {
+	return slices.ContainsFunc(t.holders, func(h holder) bool { return h.pid == p.ID })
+}
+
+// hasClosed reports whether p has closed a port since the stop began. Another, such as that of its
+// metrics, may stay open until it exits.
 func (t traffic) hasClosed(p procinfo.Process) bool {
-	return slices.Contains(t.holders, p.ID) && !t.listens(p)
+	return slices.ContainsFunc(t.holders, func(h holder) bool {
+		return h.pid == p.ID && !traffic{ports: []uint16{h.port}}.listens(p)
+	})
 }
 
 // isConnected reports whether one of the processes has a connection on one of the ports.

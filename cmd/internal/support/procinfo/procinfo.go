@@ -85,11 +85,13 @@ func (p Process) Running() bool {
 func (p Process) Is(q Process) bool { return p.ID == q.ID && p.started == q.started }
 
 // Program returns the name under which p runs now, without a directory. For a script, that is its
-// interpreter, and for a title such as "nginx: master process", it is the part before the colon.
+// interpreter, and for a title such as "nginx: master process", it ends with the colon.
 func (p Process) Program() string {
 	args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", p.ID))
 	name, _, _ := strings.Cut(string(args), "\x00")
-	name, _, _ = strings.Cut(name, ": ")
+	if program, _, isTitle := strings.Cut(name, ": "); isTitle {
+		name = program + ":"
+	}
 	return name[strings.LastIndexByte(name, '/')+1:]
 }
 

@@ -66,6 +66,9 @@ func (a *attempt) evaluate(ctx context.Context, resp *http.Response) Result {
 	body, err := io.ReadAll(io.LimitReader(resp.Body, limit))
 	code := strconv.Itoa(resp.StatusCode)
 	out := code + " from " + redact.URL(a.Target)
+	if resp.Request.Response != nil && code[0] > '3' {
+		out += ", redirected to " + a.conceal(redact.URL(resp.Request.URL.String()), resp.Request.URL)
+	}
 	if err != nil {
 		summary, quoted := cutQuotation(a.conceal(explainTimeout(ctx, err).Error(), resp.Request.URL))
 		return failed(errors.New(a.withBody(out+", truncated: "+summary, quoted)))

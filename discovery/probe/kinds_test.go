@@ -72,7 +72,13 @@ func TestHTTPCheckOptions(t *testing.T) {
 func TestAnHTTPCheckFollowsRedirectsWithinItsServer(t *testing.T) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/{$}", echoRequest)
+	mux.HandleFunc("/private", func(w http.ResponseWriter, q *http.Request) {
+		if q.Header.Get("Authorization") == "" {
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	})
 	mux.Handle("/loop", http.RedirectHandler("/loop", http.StatusFound))
+	mux.Handle("/moved", http.RedirectHandler("/absent", http.StatusFound))
 	web := httptest.NewServer(mux)
 	defer web.Close()
 	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
@@ -81,6 +87,7 @@ func TestAnHTTPCheckFollowsRedirectsWithinItsServer(t *testing.T) {
 	defer other.Close()
 
 	named := options{Headers: map[string]string{"Host": "localhost"}, Body: "^GET localhost "}
+	port := web.URL[strings.LastIndex(web.URL, ":"):]
 	for _, c := range []struct {
 		to      string
 		options options
@@ -89,6 +96,7 @@ func TestAnHTTPCheckFollowsRedirectsWithinItsServer(t *testing.T) {
 		{"/", options{}, "PASSING 200"},
 		{web.URL, options{Status: []string{"200"}}, "PASSING 200"},
 		{"/absent", options{}, "CRITICAL 404"},
+		{"/moved", options{}, "CRITICAL , redirected to " + web.URL + "/absent"},
 		{"/loop", options{}, "CRITICAL more than 10 redirects"},
 		{other.URL, options{}, "CRITICAL not followed"},
 		{"/?to=" + other.URL, options{}, "CRITICAL not followed"},
@@ -97,6 +105,14 @@ func TestAnHTTPCheckFollowsRedirectsWithinItsServer(t *testing.T) {
 		{"/", options{NoRedirects: true}, "CRITICAL 302"},
 		{web.URL, named, "PASSING 200"},
 		{"http://LOCALHOST:80/", named, "PASSING 200"},
+		{"http://localhost" + port + "/", named, "PASSING 200"},
+		{"http://localhost:1/", named, "CRITICAL not followed"},
+		{"https://localhost" + port + "/", named, "CRITICAL not followed"},
+		{
+			"http://localhost/private",
+			options{Headers: map[string]string{"Host": "localhost", "Authorization": "secret"}},
+			"PASSING 200",
+		},
 	} {
 		expectProbe(t, registry.CheckHTTP, web.URL+"?to="+c.to, c.options, c.want)
 	}

@@ -3,7 +3,6 @@ package probe
 import (
 	"cmp"
 	"fmt"
-	"net"
 	"net/http"
 	"net/url"
 	"slices"
@@ -23,6 +22,9 @@ func (a *attempt) checkRedirect(next *http.Request, via []*http.Request) error {
 			return http.ErrUseLastResponse
 		}
 		next.URL.Host, next.Host = first.URL.Host, first.Host
+		for name := range a.Options.Headers { // net/http drops credentials if the URL has another host
+			next.Header.Set(name, first.Header.Get(name))
+		}
 	}
 
 	switch {
@@ -41,14 +43,15 @@ func (a *attempt) followsOwnRedirects() bool {
 	return !a.Options.NoRedirects && !a.Consul && !expectsOne
 }
 
-// staysAt reports whether a URL has the scheme, host and port of a request. It may name them as
-// the request's Host header does, from which servers build their redirects.
+// staysAt reports whether a URL has the scheme, host and port of a request. It may instead have the
+// name in the request's Host header, with either port, because servers build redirects from those.
 func staysAt(q *http.Request, to *url.URL) bool {
-	origin := func(u *url.URL) string {
-		return u.Scheme + net.JoinHostPort(strings.ToLower(u.Hostname()), cmp.Or(u.Port(), defaultPort(u.Scheme)))
+	port := func(u *url.URL) string { return cmp.Or(u.Port(), defaultPort(to.Scheme)) }
+	named := &url.URL{Host: cmp.Or(q.Host, q.URL.Host)}
+	if strings.EqualFold(to.Hostname(), named.Hostname()) {
+		return to.Scheme == q.URL.Scheme && (port(to) == port(named) || port(to) == port(q.URL))
 	}
-	named := &url.URL{Scheme: q.URL.Scheme, Host: cmp.Or(q.Host, q.URL.Host)}
-	return origin(to) == origin(q.URL) || origin(to) == origin(named)
+	return to.Scheme == q.URL.Scheme && strings.EqualFold(to.Hostname(), q.URL.Hostname()) && port(to) == port(q.URL)
 }
 
 func defaultPort(scheme string) string {

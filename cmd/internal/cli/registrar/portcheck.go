@@ -42,6 +42,8 @@ type portRule struct {
 	listened map[uint16]bool // those that have listened
 	since    time.Time       // when the wait for a listener began
 	sleeps   bool            // see placeholderWait
+	// unreachable is a listener of the command on a registered port that clients cannot reach, if any.
+	unreachable netip.AddrPort
 }
 
 // judge returns the result for the ports that listen now. These are the registered ports that
@@ -73,9 +75,15 @@ func (r *portRule) judge(open []uint16, now time.Time) probe.Result {
 		return result(registry.StatusPassing, "port %d listens", r.awaited[0])
 	case other >= 0:
 		return result(registry.StatusPassing, "the command listens on port %d", open[other])
+	case now.Sub(r.since) < wait && r.unreachable.IsValid():
+		return result(registry.StatusCritical, "the command listens on %s, which the registered address "+
+			"does not reach; change the command's address or --addr", r.unreachable)
 	case now.Sub(r.since) < wait:
 		return result(registry.StatusCritical,
 			"nothing listens on port %d yet; if it is nominal, add --check exec:true", r.awaited[missing])
+	case r.unreachable.IsValid():
+		return result(registry.StatusPassing,
+			"the command listens only on %s, so the registered address is taken as translated", r.unreachable)
 	}
 	return result(registry.StatusPassing, "nothing listens on port %d, so it is taken as nominal", r.awaited[missing])
 }
@@ -197,26 +205,36 @@ func (c *portCheck) lookLocked() probe.Result {
 	}
 
 	c.mu.held = slices.DeleteFunc(c.mu.held, func(s sockets.Socket) bool { return !slices.Contains(table, s) })
-	c.mu.last = c.mu.rule.judge(c.openLocked(table), time.Now())
+	c.mu.last = c.judgeLocked(table)
 	if !c.mu.last.Status.Serving() {
 		all, known := procinfo.List()
 		processes := offspring(all, os.Getpid())
 		c.mu.held, c.mu.rule.sleeps = c.commandListeners(table, processes, known), isSleep(processes)
-		c.mu.last = c.mu.rule.judge(c.openLocked(table), time.Now())
+		c.mu.last = c.judgeLocked(table)
 	}
 	return c.mu.last
 }
 
-// openLocked returns the command's ports, and the registered ports on which something else listens
-// for it, such as a container engine. Another copy's listener at another address does not count.
-func (c *portCheck) openLocked(table []sockets.Socket) (open []uint16) {
+// judgeLocked applies the rule to the command's ports, and to the registered ports on which something
+// else listens for it, such as a container engine. Another copy's listener at another address does
+// not count.
+func (c *portCheck) judgeLocked(table []sockets.Socket) probe.Result {
+	var open []uint16
+	rule := &c.mu.rule
+	registered, _ := netip.ParseAddr(c.mu.host)
+	isUnreachable := func(s sockets.Socket) bool { return c.mu.isLocal && cannotReach(registered, s.Addr.Addr()) }
+
+	rule.unreachable = netip.AddrPort{}
 	for _, s := range c.mu.held {
-		open = append(open, s.Addr.Port())
+		if slices.Contains(rule.ports, s.Addr.Port()) && isUnreachable(s) {
+			rule.unreachable = s.Addr
+		} else {
+			open = append(open, s.Addr.Port())
+		}
 	}
 
-	registered, _ := netip.ParseAddr(c.mu.host)
 	for _, s := range table {
-		if !slices.Contains(c.mu.rule.ports, s.Addr.Port()) {
+		if !slices.Contains(rule.ports, s.Addr.Port()) || isUnreachable(s) {
 			continue
 		}
 		// A remote address may be translated to this host, but hardly to an older listener.
@@ -225,7 +243,14 @@ func (c *portCheck) openLocked(table []sockets.Socket) (open []uint16) {
 			open = append(open, s.Addr.Port())
 		}
 	}
-	return open
+	return rule.judge(open, time.Now())
+}
+
+// cannotReach reports whether other hosts' connections to a local address miss a listener, even with
+// the usual translations.
+func cannotReach(local, listener netip.Addr) bool {
+	local = local.Unmap()
+	return local.IsGlobalUnicast() && (listener.IsLoopback() || local.Is6() && listener.Is4())
 }
 
 // commandListeners returns the listeners of the command's processes, in any network namespace. If

@@ -1,10 +1,13 @@
 package registrar
 
 import (
+	"net/netip"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/musterhq/muster/cmd/internal/support/procinfo"
+	"github.com/musterhq/muster/internal/process/sockets"
 )
 
 func TestListenersDecideWhetherACommandGetsTraffic(t *testing.T) {
@@ -34,6 +37,32 @@ func TestListenersDecideWhetherACommandGetsTraffic(t *testing.T) {
 			if got.Status.Serving() != s.want || got.Refused == s.want {
 				t.Errorf("%s, at %d s: got %+v, want traffic: %t", name, s.second, got, s.want)
 			}
+		}
+	}
+}
+
+func TestAListenerThatTheRegisteredAddressCannotReachDoesNotCount(t *testing.T) {
+	for _, c := range []struct {
+		host, listener string
+		isLocal        bool
+		want           string
+	}{
+		{"192.0.2.1", "127.0.0.1:80", true, "CRITICAL the command listens on 127.0.0.1:80, which"},
+		{"192.0.2.1", "[::1]:80", true, "CRITICAL the command listens on [::1]:80, which"},
+		{"2001:db8::1", "0.0.0.0:80", true, "CRITICAL the command listens on 0.0.0.0:80, which"},
+		{"192.0.2.1", "[::]:80", true, "PASSING port 80 listens"},
+		{"192.0.2.1", "192.0.2.2:80", true, "PASSING port 80 listens"},
+		{"192.0.2.1", "127.0.0.1:81", true, "PASSING the command listens on port 81"},
+		{"192.0.2.1", "127.0.0.1:80", false, "PASSING port 80 listens"},
+		{"127.0.0.2", "127.0.0.1:80", true, "PASSING port 80 listens"},
+		{"h1.example", "127.0.0.1:80", true, "PASSING port 80 listens"},
+	} {
+		var check portCheck
+		table := []sockets.Socket{{Addr: netip.MustParseAddrPort(c.listener)}}
+		check.mu.rule = portRule{ports: []uint16{80}, awaited: []uint16{80}, listened: map[uint16]bool{}}
+		check.mu.host, check.mu.isLocal, check.mu.held = c.host, c.isLocal, table
+		if got := check.judgeLocked(table); !strings.HasPrefix(got.Status.String()+" "+got.Output, c.want) {
+			t.Errorf("%+v: got %+v", c, got)
 		}
 	}
 }

@@ -23,7 +23,7 @@ type CheckConfig struct {
 	// HTTP is a URL or a path. A path is requested from the service's own address, on the port
 	// named "http" or on its only port.
 	HTTP string `yaml:"http"`
-	// TCP is host:port, or the name of one of the service's ports.
+	// TCP is host:port, or the name or number of one of the service's ports.
 	TCP string `yaml:"tcp"`
 	// TTL makes this a check whose status the service reports itself. Each report is valid for TTL.
 	TTL time.Duration `yaml:"ttl"`
@@ -187,8 +187,8 @@ func (c *CheckConfig) target(in *registry.Instance) (string, error) {
 	return cmp.Or(c.HTTP, c.Container, c.Alias), nil
 }
 
-// portAddress returns host:port for a port name. If the instance has only one port, under any number
-// of names, a protocol name such as "http" also selects that port.
+// portAddress returns host:port for a port's name or number. If the instance has only one port, under
+// any number of names, a protocol name such as "http" also selects that port.
 func portAddress(in *registry.Instance, name, proto string) (string, error) {
 	if strings.Contains(name, ":") {
 		return name, nil
@@ -204,6 +204,9 @@ func portAddress(in *registry.Instance, name, proto string) (string, error) {
 			return addr, nil
 		}
 		all = append(all, addr)
+	}
+	if i := slices.IndexFunc(all, func(addr string) bool { return strings.HasSuffix(addr, ":"+name) }); i >= 0 {
+		return all[i], nil
 	}
 	if len(slices.Compact(all)) != 1 || !slices.Contains([]string{proto, "http", "https", "grpc"}, name) {
 		return "", fmt.Errorf("no %s port is named %q: specify one of the service's ports, or a full address", proto, redact.URL(name))

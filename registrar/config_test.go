@@ -138,6 +138,7 @@ func TestConfigErrorsHaveLineAndRemedy(t *testing.T) {
 		{"services: [{name: a, ports: {http: 1}, checks: [{tcp: http, ttl: 3s}]}]", "sets 2 of the fields http, tcp,"},
 		{"services: [{name: a, ports: {http: 1}, checks: [{tcp: http}, {tcp: http}]}]", "checks[1]: id: \"tcp\" is used twice"},
 		{"services: [{name: a, ports: {x: 1, y: 2}, checks: [{http: /}]}]", "no tcp port is named \"http\""},
+		{"services: [{name: a, ports: {x: 1}, checks: [{tcp: 2}]}]", "no tcp port is named \"2\""},
 		{"services: [{name: a, ports: {x: 1}, checks: [{tcp: y}]}]", "no tcp port is named \"y\""},
 		{"services: [{name: a, ports: {x: 1}, checks: [{ttl: 3s, interval: 1s}]}]", "ttl: interval and timeout do not apply"},
 		{"services: [{name: a, ports: {x: 1}, checks: [{tcp: x, interval: 1ms}]}]", "interval: 1ms is too short"},

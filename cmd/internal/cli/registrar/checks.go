@@ -121,10 +121,12 @@ func parseCheckFields(text string) (c lib.CheckConfig, err error) {
 // commandWords returns the arguments that run a command line. Only a line with shell syntax needs
 // a shell, which an image may lack.
 func commandWords(line string) []string {
-	if strings.ContainsAny(line, "\"'\\`$|&;<>()*?[~!#\n") {
+	words := strings.Fields(line)
+	assigns := len(words) > 0 && strings.Contains(words[0], "=")
+	if assigns || strings.ContainsAny(line, "\"'\\`$|&;<>()*?[~!#\n") {
 		return []string{"/bin/sh", "-c", line}
 	}
-	return strings.Fields(line)
+	return words
 }
 
 // nameHTTPPort names a service's lone unnamed port "http" if a plain HTTP check requests it.

@@ -37,6 +37,8 @@ func TestEachFormOfCheckIsParsed(t *testing.T) {
 		"grpcs://h:1/shop.Cart":  {GRPC: "h:1/shop.Cart", TLS: tls},
 		"exec:test -e /a":        {Exec: &[]string{"test", "-e", "/a"}},
 		"exec:a && b":            {Exec: &[]string{"/bin/sh", "-c", "a && b"}},
+		"exec:A=b ready":         {Exec: &[]string{"/bin/sh", "-c", "A=b ready"}},
+		"exec:ready --a=b":       {Exec: &[]string{"ready", "--a=b"}},
 		"alias:db":               {Alias: "db"},
 		"{http: /, interval: 1}": {HTTP: "/", Interval: time.Second},
 
@@ -59,6 +61,8 @@ func TestALonePortIsNamedIfAPlainHTTPCheckRequestsIt(t *testing.T) {
 		"81 https:/":                  "",
 		"81 https://127.0.0.1:81/":    "",
 		"81 tcp":                      "",
+		"81 grpc:81/shop.Cart":        "",
+		"a=80 b=81 tcp:81":            "a b",
 		"web=80 http:/":               "web",
 		"a=80 b=81 http://localhost/": "a b",
 	} {

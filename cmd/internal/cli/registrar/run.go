@@ -54,10 +54,10 @@ The command reports readiness, feeds the watchdog and gets the unit's sockets. W
 the unit therefore also needs NotifyAccess=all.
 
 The service is STARTING and gets no traffic until all of its checks have passed. A command without a check gets
-traffic once its TCP port listens, or it listens on another, or after 60s, and loses it when the port closes.
+traffic once its TCP port listens, or it listens on another, or after at most 60s, and loses it when the port closes.
 If the port is only nominal, specify --check exec:true.
 
-In these checks, PORT is a port's name or host:port, and may be omitted for the only port:
+In these checks, PORT is a port's name or number, or host:port, and may be omitted for the only port:
 
   http:/path, https:/path   request the path on the port named after the scheme, or on the only port
   http://host:port/path     request that URL

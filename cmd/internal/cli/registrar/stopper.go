@@ -15,9 +15,9 @@ import (
 const (
 	// headStart is how long the command has to close its ports before other processes are signalled.
 	headStart = time.Second
-	// requestGrace is how long a server that would die of the signal may go on serving. With the
-	// drain, it fits in the ten seconds that container runtimes allow.
-	requestGrace = 5 * time.Second
+	// idleGrace is how long idle clients keep a server that would die of the signal. With the drain,
+	// it fits in the ten seconds that container runtimes allow.
+	idleGrace = 5 * time.Second
 	// trafficPoll is how often a stop checks whether the connections have ended.
 	trafficPoll = 100 * time.Millisecond
 )
@@ -72,7 +72,7 @@ func (s *stopper) signalInStages(members []procinfo.Process, half <-chan time.Ti
 	ports := observe(s.policy.ports, members)
 	s.pending = slices.DeleteFunc(slices.Clone(members), func(p procinfo.Process) bool { return p.ID == s.cmd.pid })
 	survives := s.signalCommand()
-	grace := time.After(requestGrace)
+	began := time.Now()
 
 	for wait := headStart; ; wait = trafficPoll {
 		select {
@@ -84,8 +84,6 @@ func (s *stopper) signalInStages(members []procinfo.Process, half <-chan time.Ti
 		case <-half:
 			s.signalPending(everyProcess)
 			return
-		case <-grace:
-			s.signalServers(ports, members)
 		case <-time.After(wait):
 		}
 
@@ -96,6 +94,9 @@ func (s *stopper) signalInStages(members []procinfo.Process, half <-chan time.Ti
 		}
 		if len(s.pending) > 0 && !ports.isConnected(members) {
 			s.signalPending(func(p procinfo.Process) bool { return !ports.hasClosed(p) })
+		}
+		if len(s.pending) > 0 && time.Since(began) >= idleGrace && !ports.isBusy(members, idleGrace) {
+			s.signalServers(ports, members)
 		}
 	}
 }

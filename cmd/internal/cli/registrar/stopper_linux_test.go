@@ -133,18 +133,33 @@ time.sleep(60)`)
 	}
 }
 
-func TestAnIdleClientDoesNotKeepAServerWithoutAHandler(t *testing.T) {
+func TestAServerWithoutAHandlerRunsUntilItsClientsAreIdle(t *testing.T) {
 	t.Parallel()
-	program := writePython(t, `import os, socket, time
+	const answer = `time.sleep(6.5); os.write(1, b"event answer\n"); os._exit(0)`
+	sidecar := online(t)
+	for name, c := range map[string]struct{ code, want string }{
+		"idle":      {`server.send(b"a"); time.sleep(60)`, "trap"},
+		"first":     {answer, "answer, trap"},
+		"second":    {`server.send(b"a"); time.sleep(.1); client.send(b"q"); ` + answer, "answer, trap"},
+		"unread":    {`server.setblocking(False); server.send(bytes(1 << 25)); ` + answer, "answer, trap"},
+		"streaming": {`server.send(b"a"); threading.Timer(3, server.send, [b"a"]).start(); ` + answer, "answer, trap"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			program := writePython(t, `import os, socket, threading, time
 listener = socket.create_server(("127.0.0.1", 0))
 client = socket.create_connection(listener.getsockname())
-accepted, _ = listener.accept()
+server, _ = listener.accept()
+client.send(b"q"); server.recv(1)
 print("ready", flush=True)
-time.sleep(2); os.write(1, b"event answer\n"); time.sleep(60)`)
-	p := launch(t, "registrar", online(t)("trap 'echo event trap' TERM; "+program, "--stop-timeout=1h")...)
-	p.await(t, "ready")
-	if got := p.events(t, syscall.SIGTERM); got != "answer, trap" {
-		t.Errorf("got %q, want an answer and then the script's clean-up", got)
+`+c.code)
+			script := "trap 'echo event trap' TERM; " + program
+			p := launch(t, "registrar", sidecar(script, "--id", name, "--stop-timeout=1h")...)
+			p.await(t, "ready")
+			if got := p.events(t, syscall.SIGTERM); got != c.want {
+				t.Errorf("got %q, want %q", got, c.want)
+			}
+		})
 	}
 }
 

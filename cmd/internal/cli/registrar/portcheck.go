@@ -42,8 +42,6 @@ type portRule struct {
 	listened map[uint16]bool // those that have listened
 	since    time.Time       // when the wait for a listener began
 	sleeps   bool            // see placeholderWait
-	// unreachable is a listener of the command on a registered port that clients cannot reach, if any.
-	unreachable netip.AddrPort
 }
 
 // judge returns the result for the ports that listen now. These are the registered ports that
@@ -75,15 +73,9 @@ func (r *portRule) judge(open []uint16, now time.Time) probe.Result {
 		return result(registry.StatusPassing, "port %d listens", r.awaited[0])
 	case other >= 0:
 		return result(registry.StatusPassing, "the command listens on port %d", open[other])
-	case now.Sub(r.since) < wait && r.unreachable.IsValid():
-		return result(registry.StatusCritical, "the command listens on %s, which the registered address "+
-			"does not reach; change the command's address or --addr", r.unreachable)
 	case now.Sub(r.since) < wait:
 		return result(registry.StatusCritical,
 			"nothing listens on port %d yet; if it is nominal, add --check exec:true", r.awaited[missing])
-	case r.unreachable.IsValid():
-		return result(registry.StatusPassing,
-			"the command listens only on %s, so the registered address is taken as translated", r.unreachable)
 	}
 	return result(registry.StatusPassing, "nothing listens on port %d, so it is taken as nominal", r.awaited[missing])
 }
@@ -220,34 +212,39 @@ func (c *portCheck) lookLocked() probe.Result {
 // not count.
 func (c *portCheck) judgeLocked(table []sockets.Socket) probe.Result {
 	var open []uint16
+	var onPorts []netip.AddrPort // the listeners that count for a registered port
 	rule := &c.mu.rule
-	registered, _ := netip.ParseAddr(c.mu.host)
-	isUnreachable := func(s sockets.Socket) bool { return c.mu.isLocal && cannotReach(registered, s.Addr.Addr()) }
-
-	rule.unreachable = netip.AddrPort{}
 	for _, s := range c.mu.held {
-		if slices.Contains(rule.ports, s.Addr.Port()) && isUnreachable(s) {
-			rule.unreachable = s.Addr
-		} else {
-			open = append(open, s.Addr.Port())
+		open = append(open, s.Addr.Port())
+		if slices.Contains(rule.ports, s.Addr.Port()) {
+			onPorts = append(onPorts, s.Addr)
 		}
 	}
 
+	registered, _ := netip.ParseAddr(c.mu.host)
 	for _, s := range table {
-		if !slices.Contains(rule.ports, s.Addr.Port()) || isUnreachable(s) {
+		if !slices.Contains(rule.ports, s.Addr.Port()) {
 			continue
 		}
 		// A remote address may be translated to this host, but hardly to an older listener.
 		ip, mayArrive := s.Addr.Addr(), c.mu.isLocal || !slices.Contains(c.earlier, s)
 		if ip == registered.WithZone("") || (ip.IsUnspecified() && mayArrive) {
-			open = append(open, s.Addr.Port())
+			open, onPorts = append(open, s.Addr.Port()), append(onPorts, s.Addr)
 		}
 	}
-	return rule.judge(open, time.Now())
+
+	// The table does not show whether a listener's address is a mistake or the target of a
+	// translation. So that address only changes the output.
+	res := rule.judge(open, time.Now())
+	isDirect := func(l netip.AddrPort) bool { return !c.mu.isLocal || !cannotReach(registered, l.Addr()) }
+	if res.Status.Serving() && len(onPorts) > 0 && !slices.ContainsFunc(onPorts, isDirect) {
+		res.Output = fmt.Sprintf("the command listens on %s, so connections to the registered address "+
+			"need a proxy or address translation", onPorts[0])
+	}
+	return res
 }
 
-// cannotReach reports whether other hosts' connections to a local address miss a listener, even with
-// the usual translations.
+// cannotReach reports whether untranslated connections to a local address miss a listener.
 func cannotReach(local, listener netip.Addr) bool {
 	local = local.Unmap()
 	return local.IsGlobalUnicast() && (listener.IsLoopback() || local.Is6() && listener.Is4())

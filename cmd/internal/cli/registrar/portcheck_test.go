@@ -2,7 +2,6 @@ package registrar
 
 import (
 	"net/netip"
-	"strings"
 	"testing"
 	"time"
 
@@ -41,28 +40,33 @@ func TestListenersDecideWhetherACommandGetsTraffic(t *testing.T) {
 	}
 }
 
-func TestAListenerThatTheRegisteredAddressCannotReachDoesNotCount(t *testing.T) {
+func TestACommandsListenerCountsAtAnyAddress(t *testing.T) {
+	const hint = ", so connections to the registered address need a proxy or address translation"
 	for _, c := range []struct {
 		host, listener string
 		isLocal        bool
 		want           string
 	}{
-		{"192.0.2.1", "127.0.0.1:80", true, "CRITICAL the command listens on 127.0.0.1:80, which"},
-		{"192.0.2.1", "[::1]:80", true, "CRITICAL the command listens on [::1]:80, which"},
-		{"2001:db8::1", "0.0.0.0:80", true, "CRITICAL the command listens on 0.0.0.0:80, which"},
-		{"192.0.2.1", "[::]:80", true, "PASSING port 80 listens"},
-		{"192.0.2.1", "192.0.2.2:80", true, "PASSING port 80 listens"},
-		{"192.0.2.1", "127.0.0.1:81", true, "PASSING the command listens on port 81"},
-		{"192.0.2.1", "127.0.0.1:80", false, "PASSING port 80 listens"},
-		{"127.0.0.2", "127.0.0.1:80", true, "PASSING port 80 listens"},
-		{"h1.example", "127.0.0.1:80", true, "PASSING port 80 listens"},
+		{"192.0.2.1", "127.0.0.1:80", true, "the command listens on 127.0.0.1:80" + hint},
+		{"192.0.2.1", "[::1]:80", true, "the command listens on [::1]:80" + hint},
+		{"2001:db8::1", "0.0.0.0:80", true, "the command listens on 0.0.0.0:80" + hint},
+		{"192.0.2.1", "[::]:80", true, "port 80 listens"},
+		{"192.0.2.1", "192.0.2.2:80", true, "port 80 listens"},
+		{"192.0.2.1", "127.0.0.1:80", false, "port 80 listens"},
+		{"127.0.0.2", "127.0.0.1:80", true, "port 80 listens"},
+		{"h1.example", "127.0.0.1:80", true, "port 80 listens"},
 	} {
 		var check portCheck
 		table := []sockets.Socket{{Addr: netip.MustParseAddrPort(c.listener)}}
 		check.mu.rule = portRule{ports: []uint16{80}, awaited: []uint16{80}, listened: map[uint16]bool{}}
 		check.mu.host, check.mu.isLocal, check.mu.held = c.host, c.isLocal, table
-		if got := check.judgeLocked(table); !strings.HasPrefix(got.Status.String()+" "+got.Output, c.want) {
+		if got := check.judgeLocked(table); !got.Status.Serving() || got.Output != c.want {
 			t.Errorf("%+v: got %+v", c, got)
+		}
+
+		check.mu.held = nil
+		if got := check.judgeLocked(nil); got.Status.Serving() || got.Output != "port 80 has closed" {
+			t.Errorf("%+v: got %+v after the listener closed", c, got)
 		}
 	}
 }

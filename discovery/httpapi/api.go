@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/client/httpstatus"
 	"github.com/musterhq/muster/internal/protocol/presence"
+	"github.com/musterhq/muster/internal/protocol/relayed"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/forget"
 	"github.com/musterhq/muster/sdk"
@@ -194,6 +195,8 @@ func (a *API) writeError(w http.ResponseWriter, q *http.Request, err error) {
 func clientMessage(err error) string {
 	const remedy = "grant it with muster ctl role grant-permission ROLE readwrite " + registry.Prefix + " --prefix"
 	switch {
+	case relayed.Admission(err) != "":
+		return "authentication required: " + relayed.Admission(err)
 	case errors.Is(err, sdk.ErrUnauthenticated):
 		return "authentication required: send a user name and password, a token or a client certificate; " +
 			"a host's local roles (muster ctl host-group) apply only to local requests to its agent, without credentials or a proxy"

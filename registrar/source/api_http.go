@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/client/httpstatus"
 	"github.com/musterhq/muster/internal/limit/fairshare"
+	"github.com/musterhq/muster/internal/protocol/relayed"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/aliases"
@@ -70,7 +71,8 @@ func (h handler) serve(w http.ResponseWriter, q *http.Request) {
 	}
 	switch {
 	case err != nil:
-		httpx.WriteJSON(w, httpstatus.Of(err, statuses...), httpx.ErrorBody{Error: err.Error()})
+		text := cmp.Or(relayed.Admission(err), err.Error())
+		httpx.WriteJSON(w, httpstatus.Of(err, statuses...), httpx.ErrorBody{Error: text})
 	case answer == nil:
 		w.WriteHeader(http.StatusNoContent)
 	default:

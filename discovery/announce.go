@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/chanutil"
+	"github.com/musterhq/muster/internal/base/clip"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/client/announced"
 	"github.com/musterhq/muster/internal/protocol/presence"
@@ -217,7 +218,7 @@ func (a *Announcement) Ref() Ref { return Ref(a.ref) }
 // returns an error and the status is written later. If the store is too full to record a failing
 // status, the instance is deregistered until the store has free space. The reason is cut at 120 bytes.
 func (a *Announcement) Report(ctx context.Context, status Status, reason string) error {
-	reason = reason[:min(len(reason), registry.MaxReason)]
+	reason = clip.Valid(reason, registry.MaxReason)
 	return a.change(ctx, func(r *registry.Registration) {
 		h := registry.Health{Status: registry.Status(status), SinceUnixMS: time.Now().UnixMilli(), Reason: reason}
 		h.Answered = h.Status == registry.StatusCritical

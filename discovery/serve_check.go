@@ -17,15 +17,29 @@ const checkPause = time.Second
 
 // followCheck registers the instance as starting, and reports its health until ctx ends.
 func (s *service) followCheck(ctx context.Context) error {
-	// A starting instance cannot take over the record of an earlier process, such as one that has
-	// just crashed. It is then registered when its check passes.
-	if err := s.announce(ctx, StateStarting); err != nil && !errors.Is(err, ErrConflict) {
+	if err := s.announceStart(ctx); err != nil {
 		return err
 	}
 
+	tried := time.Now()
 	started, status := false, StatusUnknown
 	contrary := 0 // results in a row that contradict the status
 	for failure := range checkResults(ctx, s.check) {
+		if s.announcement == nil {
+			var err error
+			if failure == nil {
+				err = s.announce(ctx, StateUp)
+			} else if time.Since(tried) >= maxAnnounceBackoff {
+				tried, err = time.Now(), s.announceStart(ctx)
+			}
+			if err != nil {
+				return err
+			}
+			if s.announcement == nil {
+				continue
+			}
+		}
+
 		result, reason, needed := StatusPassing, "", registry.DefaultRise
 		if failure != nil {
 			result, reason, needed = StatusCritical, failure.Error(), registry.DefaultFall
@@ -38,16 +52,16 @@ func (s *service) followCheck(ctx context.Context) error {
 			continue
 		}
 		started, status, contrary = started || failure == nil, result, 0
-
-		if s.announcement == nil {
-			if !started {
-				continue
-			}
-			if err := s.announce(ctx, StateUp); err != nil {
-				return err
-			}
-		}
 		s.report(ctx, started, status, reason)
+	}
+	return nil
+}
+
+// announceStart registers the instance as starting, unless its ID is taken. A starting instance
+// cannot take over the record of an earlier process, such as one that has just crashed.
+func (s *service) announceStart(ctx context.Context) error {
+	if err := s.announce(ctx, StateStarting); !errors.Is(err, ErrConflict) {
+		return err
 	}
 	return nil
 }

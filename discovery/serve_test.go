@@ -214,6 +214,21 @@ func TestServeReplacesAPredecessorOnceItsCheckPasses(t *testing.T) {
 	})
 }
 
+func TestServeReportsAFailingCheckOnceItsPredecessorIsGone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := membertest.Open(t).Client(t)
+		predecessor := must.Have(discovery.Announce(t.Context(), c, web(80)))(t)
+		time.Sleep(time.Second)
+		check := discovery.WithCheck(func(context.Context) error { return errors.New("no database") })
+		serve(t, c, web(80), bufconn.Listen(1<<10), &http.Server{}, check)
+		expectState(t, c, 12*time.Second, "UP")
+		if err := predecessor.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		expectState(t, c, 6*time.Second, "STARTING, failing: no database")
+	})
+}
+
 func TestServeGivesLongRequestsTwentySeconds(t *testing.T) {
 	// Each function returns a server, and a request to it that lasts for d and then succeeds.
 	type start func(l *bufconn.Listener, d time.Duration) (discovery.Server, func() error)

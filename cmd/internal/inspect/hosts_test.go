@@ -111,6 +111,18 @@ func TestHostsAreListedSearchedAndShown(t *testing.T) {
 	expect(t, "3 [busy:lost dead:lost idle:lost]", root.listHosts("state=lost"))
 }
 
+func TestAnAgentsDrainIsNotExplainedAsAnOperators(t *testing.T) {
+	t.Parallel()
+	m := startMember(t)
+	m.commit(putInstanceOp("h1", "web", must.Get(m.Grant(t.Context(), 3600)).ID))
+	m.awaitServing("h1", 1)
+	drain := registry.Override{Admin: registry.AdminDrain, By: "muster agent drain"}
+	m.put(registry.NodeOverrideKey("h1"), string(drain.Encode()))
+	m.awaitServing("h1", 0)
+	expect(t, "node.instances_only node.serving node.agent_draining(node.agent_drained) | node.agent_drained |",
+		kinds(get[Explanation](m, "explain/node?name=h1")))
+}
+
 func TestHostTimeline(t *testing.T) {
 	t.Parallel()
 	m := startMember(t)

@@ -124,6 +124,13 @@ func TestRecordedOutageHasNoExcuse(t *testing.T) {
 			stage: during(func(w *world) { w.drain(w.add("web/a", pass, 9), 1) }),
 			ids:   down, has: []string{since(5), "service resume web/a", "service forget web"},
 		},
+		"drained by its agent": {
+			stage: during(func(w *world) {
+				o := &registry.Override{Admin: registry.AdminDrain, By: "muster agent drain"}
+				w.add("web/a", pass, 9).Override = (*registry.Override)(nil).OnNode("h1", o)
+			}),
+			ids: down, has: []string{"is draining, and no instance has replaced it"}, lacks: "resume",
+		},
 		"failing":     {stage: during(func(w *world) { w.add("web/a", crit, 5) }), ids: down, lacks: "at_least"},
 		"silent":      {stage: during(func(w *world) { w.add("web/a", pass, 9).Suspect = true }), ids: down},
 		"powered off": {stage: during(func(w *world) { w.drainHost("h1") }), ids: "!service_vanished/web"},

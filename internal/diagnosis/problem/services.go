@@ -176,8 +176,10 @@ func (e *evaluation) describeDown(name string, c *census) Problem {
 		p.Remedy = phrase.New("remedy.service_mistyped", "service", name)
 	}
 	if c.count[withdrawn] == c.total() && e.inOutage(c.name()) {
-		i := &e.latest(c, withdrawn).Instance
-		p.Remedy = phrase.New(p.Remedy.Kind+"_outage", "service", name, "instance", i.ID, "node", i.Node)
+		if latest := e.latest(c, withdrawn); !latest.Override.IsAgentDrain() {
+			i := &latest.Instance
+			p.Remedy = phrase.New(p.Remedy.Kind+"_outage", "service", name, "instance", i.ID, "node", i.Node)
+		}
 	}
 	return p
 }
@@ -268,6 +270,8 @@ func addInstanceCause(p *Problem, c *census, cond condition, i *catalog.Instance
 		output = quote(i.Health.Reason)
 	}
 	switch {
+	case cond == withdrawn && i.Override.IsAgentDrain(): // no resume ends it
+		kind, remedy = "cause.instance_draining", "remedy.service_draining"
 	case cond == withdrawn:
 		kind, remedy = "cause.instance_drained", "remedy.service_resume"
 		if i.Override.Admin == registry.AdminMaintenance {

@@ -232,7 +232,8 @@ func invalidAsUsage(err error) error {
 func resumeChange(r registry.Resumption) change {
 	switch {
 	case len(r.Remaining) > 0 && r.Remaining[0].IsAgentDrain():
-		return change{summary: "still drained by its agent; on the host, run 'muster agent drain --cancel'"}
+		return change{summary: "still drained by its agent; on the host, run 'muster agent drain --cancel', " +
+			"or wait two minutes if the agent has stopped"}
 	case r.Rev == 0:
 		return change{summary: "nothing was decided"}
 	case len(r.Remaining) > 0:

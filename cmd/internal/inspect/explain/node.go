@@ -67,7 +67,11 @@ func Node(src Source, name string, now *hosts.Source) Timeline {
 		s.summarizePresent(now)
 	}
 	if override != nil {
-		s.addFinding(new(s.overrideEvent(change{now: override})), "node.out_of_traffic", "node", name)
+		kind := "node.out_of_traffic"
+		if registry.IsAgentDrain(override.Value()) {
+			kind = "node.agent_draining"
+		}
+		s.addFinding(new(s.overrideEvent(change{now: override})), kind, "node", name)
 	}
 	s.cut = s.cut && s.floor >= s.Store.CompactRev()
 	return s.finish()

@@ -250,6 +250,9 @@ func (s *serviceBuilder) decision(c change, scope, name, noteKey string) Event {
 	if err != nil {
 		return s.unreadable(c, err)
 	}
+	if scope == "node" && o.IsAgentDrain() {
+		return s.event(c.rev(), warn, "node.agent_drained", "node", name)
+	}
 	var level, kind string
 	switch {
 	case o.Admin == registry.AdminDrain:

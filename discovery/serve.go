@@ -188,7 +188,8 @@ func (s *service) announce(ctx context.Context, state State) (err error) {
 		return err
 	}
 
-	slog.InfoContext(ctx, "discovery: this process is registered", "instance", s.announcement.Ref().String())
+	slog.InfoContext(ctx, "discovery: this process is registered, and serves",
+		"instance", s.announcement.Ref().String())
 	s.readPolicy(ctx) // in case the cluster is unreachable when the server stops
 	return nil
 }

@@ -65,7 +65,7 @@ func parseListeners(table string) (found []Socket) {
 		ip, _ := netip.AddrFromSlice(raw)
 		port, _ := strconv.ParseUint(hexPort, 16, 16)
 		inode, _ := strconv.ParseUint(fields[9], 10, 32)
-		found = append(found, Socket{Addr: netip.AddrPortFrom(ip.Unmap(), uint16(port)), Inode: uint32(inode)})
+		found = append(found, Socket{netip.AddrPortFrom(ip.Unmap(), uint16(port)), uint32(inode)})
 	}
 	return found
 }

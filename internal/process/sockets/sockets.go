@@ -6,7 +6,6 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"time"
 )
 
 // A Socket is a TCP socket.
@@ -14,9 +13,6 @@ type Socket struct {
 	Addr netip.AddrPort // the local address, never IPv4-mapped
 	// Inode identifies the socket. It is 0 for a connection that no process has accepted yet.
 	Inode uint32
-	// Idle is how long ago a connection sent its last data, if all of that has been acknowledged and
-	// none has arrived since. Otherwise it is 0: the peer may be waiting for an answer.
-	Idle time.Duration
 }
 
 // States of a socket, as numbered by the kernel.

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"net/netip"
 	"syscall"
-	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -13,14 +12,11 @@ import (
 // A Table queries the kernel's TCP sockets through sock_diag(7). It is not safe for concurrent use.
 type Table struct{ fd int }
 
-// diagInfo is INET_DIAG_INFO, the attribute that holds a struct tcp_info.
-const diagInfo = 2
-
 // A diagRequest is a netlink header followed by the kernel's struct inet_diag_req_v2.
 type diagRequest struct {
 	header           unix.NlMsghdr
 	family, protocol uint8
-	extensions, _    uint8 // a bit for each attribute to return
+	_                [2]byte // extensions and padding
 	states           uint32
 	diagID
 }
@@ -111,9 +107,6 @@ func dump(states uint32, port uint16) ([]Socket, error) {
 		req := newRequest(family, port)
 		req.header.Flags |= unix.NLM_F_DUMP
 		req.states = states
-		if states != 1<<listen {
-			req.extensions = 1 << (diagInfo - 1)
-		}
 		if _, err := unix.Write(t.fd, unsafe.Slice((*byte)(unsafe.Pointer(&req)), unsafe.Sizeof(req))); err != nil {
 			return nil, err
 		}
@@ -150,27 +143,7 @@ func (t *Table) appendDump(found []Socket, family uint8) ([]Socket, error) {
 			if family == unix.AF_INET {
 				ip = netip.AddrFrom4([4]byte(s.local[:4]))
 			}
-			addr := netip.AddrPortFrom(ip, binary.BigEndian.Uint16(s.localPort[:]))
-			found = append(found, Socket{Addr: addr, Inode: s.inode, Idle: idleTime(m.Data[unsafe.Sizeof(*s):])})
+			found = append(found, Socket{netip.AddrPortFrom(ip, binary.BigEndian.Uint16(s.localPort[:])), s.inode})
 		}
 	}
-}
-
-// idleTime derives [Socket.Idle] from the attributes that follow a diagSocket.
-func idleTime(attributes []byte) time.Duration {
-	var info unix.TCPInfo // stays zero where the kernel reports less
-	for len(attributes) >= unix.SizeofNlAttr {
-		size := min(max(int(binary.NativeEndian.Uint16(attributes)), unix.SizeofNlAttr), len(attributes))
-		if binary.NativeEndian.Uint16(attributes[2:]) == diagInfo {
-			copy(unsafe.Slice((*byte)(unsafe.Pointer(&info)), unsafe.Sizeof(info)), attributes[unix.SizeofNlAttr:size])
-		}
-		attributes = attributes[min((size+unix.NLA_ALIGNTO-1)&^(unix.NLA_ALIGNTO-1), len(attributes)):]
-	}
-
-	// The times are ages. They are equal if an answer took less than a clock tick.
-	answered := info.Data_segs_out > 0 && info.Last_data_sent <= info.Last_data_recv
-	if !answered || info.Unacked > 0 || info.Notsent_bytes > 0 {
-		return 0
-	}
-	return time.Duration(info.Last_data_sent) * time.Millisecond
 }

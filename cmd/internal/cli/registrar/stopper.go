@@ -15,9 +15,6 @@ import (
 const (
 	// headStart is how long the command has to close its ports before other processes are signalled.
 	headStart = time.Second
-	// idleGrace is how long idle clients keep a server that would die of the signal. With the drain,
-	// it fits in the ten seconds that container runtimes allow.
-	idleGrace = 5 * time.Second
 	// trafficPoll is how often a stop checks whether the connections have ended.
 	trafficPoll = 100 * time.Millisecond
 )
@@ -72,7 +69,6 @@ func (s *stopper) signalInStages(members []procinfo.Process, half <-chan time.Ti
 	ports := observe(s.policy.ports, members)
 	s.pending = slices.DeleteFunc(slices.Clone(members), func(p procinfo.Process) bool { return p.ID == s.cmd.pid })
 	survives := s.signalCommand()
-	began := time.Now()
 
 	for wait := headStart; ; wait = trafficPoll {
 		select {
@@ -95,9 +91,6 @@ func (s *stopper) signalInStages(members []procinfo.Process, half <-chan time.Ti
 		if len(s.pending) > 0 && !ports.isConnected(members) {
 			s.signalPending(func(p procinfo.Process) bool { return !ports.hasClosed(p) })
 		}
-		if len(s.pending) > 0 && time.Since(began) >= idleGrace && !ports.isBusy(members, idleGrace) {
-			s.signalServers(ports, members)
-		}
 	}
 }
 
@@ -113,15 +106,6 @@ func (s *stopper) signalHandlers(ports traffic, members []procinfo.Process) {
 	s.signalPending(func(p procinfo.Process) bool {
 		isWorker := hasAncestor(p, members, isStopping) && !ports.listens(p)
 		return !isWorker && handles(p) && !ports.hasClosed(p)
-	})
-}
-
-// signalServers signals the pending processes that still listen, and are no other server's workers.
-// Nothing has told them to stop, so their connections may never end.
-func (s *stopper) signalServers(ports traffic, members []procinfo.Process) {
-	isServer := func(p procinfo.Process) bool { return ports.listened(p) || ports.listens(p) }
-	s.signalPending(func(p procinfo.Process) bool {
-		return ports.listens(p) && !ports.hasClosed(p) && !hasAncestor(p, members, isServer)
 	})
 }
 

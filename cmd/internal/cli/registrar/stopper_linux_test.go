@@ -133,20 +133,17 @@ time.sleep(60)`)
 	}
 }
 
-func TestAServerWithoutAHandlerRunsUntilItsClientsAreIdle(t *testing.T) {
+func TestAConnectedServerWithoutAHandlerRunsForHalfOfTheTimeout(t *testing.T) {
 	t.Parallel()
 	const answer = `time.sleep(6.5); os.write(1, b"event answer\n"); os._exit(0)`
 	sidecar := online(t)
-	for name, c := range map[string]struct{ code, want string }{
-		"idle":      {`server.send(b"a"); time.sleep(60)`, "trap"},
-		"first":     {answer, "answer, trap"},
-		"second":    {`server.send(b"a"); time.sleep(.1); client.send(b"q"); ` + answer, "answer, trap"},
-		"unread":    {`server.setblocking(False); server.send(bytes(1 << 25)); ` + answer, "answer, trap"},
-		"streaming": {`server.send(b"a"); threading.Timer(3, server.send, [b"a"]).start(); ` + answer, "answer, trap"},
+	for name, c := range map[string]struct{ timeout, code, want string }{
+		"idle":   {"8s", `server.send(b"a"); time.sleep(60)`, "trap"},
+		"paused": {"1h", `server.send(b"a"); ` + answer, "answer, trap"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			program := writePython(t, `import os, socket, threading, time
+			program := writePython(t, `import os, socket, time
 listener = socket.create_server(("127.0.0.1", 0))
 client = socket.create_connection(listener.getsockname())
 server, _ = listener.accept()
@@ -154,7 +151,7 @@ client.send(b"q"); server.recv(1)
 print("ready", flush=True)
 `+c.code)
 			script := "trap 'echo event trap' TERM; " + program
-			p := launch(t, "registrar", sidecar(script, "--id", name, "--stop-timeout=1h")...)
+			p := launch(t, "registrar", sidecar(script, "--id", name, "--stop-timeout="+c.timeout)...)
 			p.await(t, "ready")
 			if got := p.events(t, syscall.SIGTERM); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)

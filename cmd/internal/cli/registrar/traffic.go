@@ -3,9 +3,7 @@ package registrar
 import (
 	"errors"
 	"io/fs"
-	"math"
 	"slices"
-	"time"
 
 	"github.com/musterhq/muster/cmd/internal/support/procinfo"
 	"github.com/musterhq/muster/internal/process/sockets"
@@ -70,15 +68,9 @@ func (t traffic) hasClosed(p procinfo.Process) bool {
 
 // isConnected reports whether one of the processes has a connection on one of the ports.
 func (t traffic) isConnected(processes []procinfo.Process) bool {
-	return t.isBusy(processes, math.MaxInt64)
-}
-
-// isBusy is like isConnected, but ignores connections that have been idle for the given time.
-func (t traffic) isBusy(processes []procinfo.Process, idle time.Duration) bool {
 	return slices.ContainsFunc(t.ports, func(port uint16) bool {
 		connections, _ := sockets.Connections(port)
-		busy := slices.DeleteFunc(connections, func(s sockets.Socket) bool { return s.Idle >= idle })
-		return holdsAny(processes, busy)
+		return holdsAny(processes, connections)
 	})
 }
 

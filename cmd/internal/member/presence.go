@@ -66,19 +66,17 @@ func (p *presenceServer) Hold(stream musterpb.Presence_HoldServer) error {
 	if err != nil {
 		return err
 	}
-	err = p.hold(h, func(v *machine.View) error { return streams.MayRenew(ctx, v, h.Hello.Lease) })
-	return cmp.Or(err, ctx.Err())
+	return cmp.Or(p.hold(ctx, h), ctx.Err())
 }
 
 // holdRequest is like Hold for an HTTP request.
 func (p *presenceServer) holdRequest(ctx context.Context, h presence.Holder) error {
 	h.Conn = access.NetConn(ctx)
-	return p.hold(h, func(v *machine.View) error { return p.streams.Load().MayRenew(ctx, v, h.Hello.Lease) })
+	return p.hold(ctx, h)
 }
 
-// hold watches a holder until its stream ends. authorize returns nil if the holder may renew its lease,
-// and must also work after that. An error means that the holder was refused.
-func (p *presenceServer) hold(h presence.Holder, authorize func(*machine.View) error) error {
+// hold watches a holder until its stream ends. An error means that the holder was refused.
+func (p *presenceServer) hold(ctx context.Context, h presence.Holder) error {
 	streams := p.streams.Load()
 	if streams == nil {
 		return errPresenceStarting
@@ -90,12 +88,13 @@ func (p *presenceServer) hold(h presence.Holder, authorize func(*machine.View) e
 	}
 	v := streams.View()
 	l, ok := v.Leases.Lookup(h.Hello.Lease)
-	if err := authorize(v); err != nil || !ok {
+	if err := streams.MayRenew(ctx, v, h.Hello.Lease); err != nil || !ok {
 		return cmp.Or(err, errPresenceNoLease)
 	}
 
 	var sending sync.Mutex // stays locked once the stream has ended
-	a := &trackedHost{Hello: h.Hello, authorize: authorize, proxied: !h.Direct()}
+	a := &trackedHost{Hello: h.Hello, proxied: !h.Direct()}
+	a.authorize = func(v *machine.View) error { return streams.MayStillRenew(ctx, v, h.Hello.Lease) }
 	a.silence = func() (time.Duration, bool) {
 		silence, connected := socket.Silence(h.Conn)
 		return silence, connected || !watchable

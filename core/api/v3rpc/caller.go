@@ -193,13 +193,22 @@ func (p userSnapshot) matches(state *auth.State, c access.Caller) bool {
 // permit returns the permissions that the caller in ctx has according to the view v. While
 // authentication is disabled, it allows everything and does not authenticate the caller.
 func permit(ctx context.Context, v *machine.View) (machine.Permit, error) {
-	caller := access.From(ctx)
-	if s, ok := ctx.Value(streamAuthKey{}).(*streamAuth); ok && v.Auth.Enabled {
-		var err error
-		if caller, err = s.check(v.Auth); err != nil {
-			return machine.Permit{}, err
-		}
+	caller, err := currentCaller(ctx, v)
+	if err != nil {
+		return machine.Permit{}, err
 	}
+	return permitOf(caller, v)
+}
+
+// currentCaller returns the caller of a request or stream. It also does so with errReauthenticate.
+func currentCaller(ctx context.Context, v *machine.View) (access.Caller, error) {
+	if s, ok := ctx.Value(streamAuthKey{}).(*streamAuth); ok && v.Auth.Enabled {
+		return s.check(v.Auth)
+	}
+	return access.From(ctx), nil
+}
+
+func permitOf(caller access.Caller, v *machine.View) (machine.Permit, error) {
 	if caller.Reads != "" {
 		return v.PermitReads(caller.Reads), nil
 	}

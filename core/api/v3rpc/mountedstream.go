@@ -2,6 +2,7 @@ package v3rpc
 
 import (
 	"context"
+	"errors"
 	"net"
 	"time"
 
@@ -37,9 +38,26 @@ func (Streams) Permit(ctx context.Context, v *machine.View) (machine.Permit, err
 }
 
 // MayRenew returns nil if the caller may renew a lease in v, or the status with which to end the
-// stream. It also works after the stream has ended.
+// stream.
 func (Streams) MayRenew(ctx context.Context, v *machine.View, lease int64) error {
 	p, err := permit(ctx, v)
+	if err != nil {
+		return err
+	}
+	return toStatus(p.WriteLease(lease))
+}
+
+// MayStillRenew is like MayRenew for a caller that has passed it, and also works after the stream has
+// ended. Only the user's permissions count: after a change of its password, a client logs in again
+// for its renewals, but has no reason to replace an idle stream.
+func (Streams) MayStillRenew(ctx context.Context, v *machine.View, lease int64) error {
+	caller, err := currentCaller(ctx, v)
+	if err != nil && !errors.Is(err, errReauthenticate) {
+		return err
+	}
+
+	caller.Revision = v.Auth.Revision
+	p, err := permitOf(caller, v)
 	if err != nil {
 		return err
 	}

@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os/exec"
 	"regexp"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -44,6 +46,36 @@ func TestDeadProgramsBecomeSuspectAndKeepTheirLeases(t *testing.T) {
 		}
 	}
 	o.wantSpared(t, "healthy")
+}
+
+func TestADeathIsNoticedAfterAPasswordWasSetAgain(t *testing.T) {
+	t.Parallel()
+	c := cluster.New(t, muster, cluster.Loopback, 1)
+	c.StartAll(t)
+	member, agent := c.Members[0].Client, cluster.FreeAddr(t)
+	ctl := func(args ...string) {
+		cmd := exec.CommandContext(t.Context(), muster, append([]string{"ctl", "--endpoints=" + member}, args...)...)
+		cmd.Env, cmd.Stdin = []string{"HOME=" + t.TempDir()}, strings.NewReader("secret\n")
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%v: %v: %s", args, err, out)
+		}
+	}
+	ctl("user", "add", "root:secret")
+	ctl("user", "grant-role", "root", "root")
+	ctl("user", "add", "app:secret")
+	ctl("role", "add", "app", "--for=app", "--services=web")
+	ctl("user", "grant-role", "app", "app")
+	ctl("auth", "enable")
+	o := observe(t, sdk.Config{Endpoints: []string{member}, Username: "root", Password: "secret"})
+	startAgent(t, "h1", agent, nil, "--endpoints="+member, "--user=root:secret")
+	login := []string{"MUSTERCTL_USER=app", "MUSTERCTL_PASSWORD=secret"}
+	direct := startPrograms(t, "app-direct", 1, append(at(member), login...))
+	relayed := startPrograms(t, "app-relayed", 1, append(at(agent), login...))
+
+	ctl("--user=root:secret", "user", "passwd", "app", "--interactive=false")
+	direct.Kill()
+	relayed.Kill()
+	o.await(t, "app", 2)
 }
 
 func TestARelayThatEndsTakesNoProgramOut(t *testing.T) {

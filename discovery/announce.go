@@ -103,7 +103,7 @@ func (a *Announcement) start(ctx context.Context, in registry.Instance) error {
 	fillID(&in)
 	err := retryTransient(ctx, func(ctx context.Context) error { return fillAddrs(ctx, a.client, &in) })
 	if err != nil {
-		return fmt.Errorf("announce %s: endpoints: no address found: %w; set the address explicitly", in.Svc, err)
+		return fmt.Errorf("announce %s: %w", in.Svc, err)
 	}
 	in.Normalize()
 	a.registry, a.ref, a.writeLock = registry.New(registry.Config{Store: a.store}), in.Ref(), make(chan struct{}, 1)
@@ -190,16 +190,20 @@ func fillAddrs(ctx context.Context, c *sdk.Client, in *registry.Instance) error 
 	if !slices.ContainsFunc(in.Endpoints, missing) {
 		return nil
 	}
+	var listErr error
 	reach := registry.Reach{Endpoints: c.Endpoints(), Members: func() ([]string, error) {
 		members, err := c.MemberList(ctx)
 		if err != nil {
+			listErr = err
 			return nil, err
 		}
 		return registry.Whereabouts(members)
 	}}
 	ip, err := reach.Addr()
-	if err != nil {
-		return err
+	if errors.Is(listErr, sdk.ErrUnavailable) || errors.Is(listErr, sdk.ErrUnauthenticated) {
+		return listErr // the registration would fail with any address
+	} else if err != nil {
+		return fmt.Errorf("endpoints: no address found: %w; set the address explicitly", err)
 	}
 	in.Endpoints = slices.Clone(in.Endpoints)
 	for k := range in.Endpoints {

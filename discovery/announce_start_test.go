@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"path"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -117,4 +118,22 @@ func TestAnnounceReturnsPermanentErrorsAtOnce(t *testing.T) {
 		expect(sdk.ErrUnauthenticated, c)
 		expect(sdk.ErrPermissionDenied, m.Login(t, "app"))
 	})
+}
+
+func TestAnnounceBlamesNoAddressForAClusterThatItCannotUse(t *testing.T) {
+	for _, refusal := range []error{rpctypes.ErrGRPCNoLeader, rpctypes.ErrGRPCUserEmpty} {
+		synctest.Test(t, func(t *testing.T) {
+			c := openFaulty(t, membertest.Open(t), time.Hour, map[string]fault{"MemberList": failWith(refusal)})
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+			defer cancel()
+			in := web(80)
+			in.Endpoints[0].Addr = ""
+
+			_, err := discovery.Announce(ctx, c, in)
+			want := rpctypes.ErrorDesc(refusal)
+			if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "address") {
+				t.Errorf("got %v, want only %q", err, want)
+			}
+		})
+	}
 }

@@ -255,7 +255,7 @@ func (f *failover) pick(ctx context.Context) (*member, error) {
 		}
 		if m == nil || !m.ready() {
 			f.redialStalled()
-			f.noteWaiting()
+			f.noteWaiting(0, false)
 		}
 		if m != nil || err != nil {
 			return m, err

@@ -85,7 +85,7 @@ func (f *failover) noteFailure(ctx context.Context, m *member, method string, er
 	if f.failure.Swap(newError(ctx, method, m.name, err)) == nil {
 		f.failedAt.Store(new(time.Now()))
 	}
-	f.noteWaiting()
+	f.noteWaiting(0, isNoLeader(err))
 	message := status.Convert(err).Message()
 	slow := strings.HasPrefix(message, rpctypes.ErrorDesc(rpctypes.ErrGRPCTimeout))
 	if !slow || !f.inBackground(ctx) {

@@ -9,6 +9,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
 func TestWaitForAnEndpointIsLoggedOnce(t *testing.T) {
@@ -47,6 +50,47 @@ func TestWaitForAnEndpointIsLoggedOnce(t *testing.T) {
 
 			if got := log.String(); !strings.Contains(got, c.want) || strings.Count(got, "\n") != min(len(c.want), 1) {
 				t.Errorf("%s: logged %q, want %q", c.name, got, c.want)
+			}
+		})
+	}
+}
+
+func TestWaitForAQuorumIsLoggedUntilTheLeaderAnswers(t *testing.T) {
+	for want, answer := range map[string]func(context.Context) error{
+		"reaches no quorum": func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() },
+		"no leader":         func(context.Context) error { return rpctypes.ErrGRPCNoLeader },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			agent, end := new(fakeMember), time.Now().Add(4*time.Second)
+			agent.get = func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+				if !r.GetSerializable() && time.Now().Before(end) {
+					return nil, answer(ctx)
+				}
+				return &pb.RangeResponse{Header: new(pb.ResponseHeader)}, nil
+			}
+			agent.start()
+			defer agent.stop()
+			var log strings.Builder
+			client, err := Open(t.Context(), Config{
+				Endpoints: []string{"127.0.0.1:2379"}, Timeout: 4 * time.Second,
+				Dial:   func(ctx context.Context, _ string) (net.Conn, error) { return agent.dial(ctx) },
+				Logger: slog.New(slog.NewTextHandler(&log, nil)),
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer client.Close()
+
+			client.Get(t.Context(), "k")
+			if _, err := client.Get(t.Context(), "k", WithSerializable()); err != nil {
+				t.Fatal(err)
+			}
+			if got := log.String(); !strings.Contains(got, want) || strings.Contains(got, "cluster answers") {
+				t.Errorf("logged %q, want only a warning with %q", got, want)
+			}
+			_, err = client.Get(t.Context(), "k")
+			if err != nil || !strings.Contains(log.String(), "cluster answers") {
+				t.Errorf("after the outage: got %v, and logged %q", err, log.String())
 			}
 		})
 	}

@@ -247,6 +247,8 @@ func (e *evaluation) describeLoss(l loss) Problem {
 
 func lossCause(h host) phrase.Phrase {
 	switch {
+	case h.Inferred:
+		return phrase.New("cause.host_inferred")
 	case !h.Stopped.IsZero():
 		return phrase.New("cause.host_stopped", "time", h.Stopped)
 	case !h.LastContact.IsZero():

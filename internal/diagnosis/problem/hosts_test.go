@@ -2,7 +2,9 @@ package problem
 
 import (
 	"fmt"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/musterhq/muster/internal/diagnosis/hosts"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
@@ -131,4 +133,11 @@ func TestAgentsWithProblemsAreStuck(t *testing.T) {
 			w.host("other", hostrecord.Host{Lease: liveLease, Problems: problems[1:]})
 		}, ids: "agent_stuck/+cc2ca8a8 agent_stuck/other", has: []string{"on 5 hosts"}},
 	})
+}
+
+func TestLossOfAHostWithoutARecordBlamesNoAgent(t *testing.T) {
+	got := lossCause(host{name: "h1", Host: &hostrecord.Host{Inferred: true, LastContact: time.Unix(1, 0)}})
+	if want := "The host may be up"; !strings.Contains(got.Text, want) {
+		t.Errorf("got %q, want %q", got.Text, want)
+	}
 }

@@ -779,6 +779,8 @@ class Registration {
   draining
   /** @type {Promise<void> | undefined} */
   closing
+  /** Whether the program has had a SIGTERM. */
+  terminated = false
   /** When this process took the instance out of lookups. */
   outSince = 0
 
@@ -943,8 +945,9 @@ class Registration {
   close() {
     const leave = async () => {
       const began = now()
-      // After stop, successive calls must not each wait for the delay.
-      const all = this.client.stopped.aborted ? [...registrations].filter((r) => r.client === this.client) : [this]
+      // In a program that is ending, successive calls must not each wait for the delay.
+      const ending = this.terminated || this.client.stopped.aborted
+      const all = ending ? [...registrations].filter((r) => r.client === this.client) : [this]
       await Promise.all(all.map((r) => r.drain()))
       const [drained, spent] = [this.outSince > 0, now() - began]
       await this.awaitCallers()
@@ -1174,6 +1177,7 @@ function ownInstances() {
  * because libraries such as signal-exit end the program only if they see no other.
  */
 function terminate() {
+  for (const registration of registrations) registration.terminated = true
   if (process.listenerCount('SIGTERM') > 0) return
   const first = now()
   const end = () => {

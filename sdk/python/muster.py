@@ -68,6 +68,9 @@ _task_locks: dict[object, tuple[asyncio.AbstractEventLoop, object, str]] = {}
 # The sockets of the requests in progress.
 _sockets: set[socket.socket] = set()
 
+# The functions behind the module signal, which converts handlers from and to its constants.
+_signal: Any = sys.modules["_signal"]
+
 # The endpoints that have been reported as silent, until they respond.
 _silent: set[str] = set()
 
@@ -270,6 +273,9 @@ class Client:
         with _finally(registration.close):
             try:
                 yield
+            except SystemExit:
+                registration.exiting = True
+                raise
             except Exception as error:
                 registration.failed = not isinstance(error, Stopped)
                 raise
@@ -775,9 +781,11 @@ class _Presence:
 
     def __init__(self, client: Client, path: str) -> None:
         self.client, self.path, self.owner = client, path + "/presence", os.getpid()
-        self.closed = threading.Event()
+        self.closed, self.attempted = threading.Event(), threading.Event()
         self.sock: socket.socket | None = None
         _new_thread(self.hold).start()
+        # A child that is forked while the socket connects keeps it open, which would hide this process's death.
+        self.attempted.wait(STALE_AFTER)
 
     def hold(self) -> None:
         delay = 0.0
@@ -788,6 +796,7 @@ class _Presence:
                     while response.read(1):
                         pass
             except Error as error:
+                self.attempted.set()
                 if not error.transient and "register again" not in str(error):
                     delay = _NO_PRESENCE  # the lease or the agent's check still ends the traffic
                     continue
@@ -795,6 +804,7 @@ class _Presence:
 
     def adopt(self, sock: socket.socket) -> None:
         self.sock = sock
+        self.attempted.set()
         if self.closed.is_set():
             raise ConnectionAbortedError("the registration has ended")
 
@@ -845,7 +855,7 @@ class _Registration:
 
         self.running = contextlib.ExitStack()
         self.draining = threading.Lock()  # the end of the block and SIGTERM may coincide
-        self.leaving = self.failed = False
+        self.leaving = self.failed = self.exiting = False
         self.out_since = 0.0  # when this process took the instance out of lookups
 
     def start(self) -> None:
@@ -942,9 +952,9 @@ class _Registration:
             self.out_since = time.monotonic()
 
     def close(self) -> None:
-        began = time.monotonic()
+        began, ending = time.monotonic(), self.exiting or self.client._stopped_in
         for other in _registrations.copy():  # nested blocks must not each wait for the delay
-            if other is self or (self.client._stopped_in and (other.client, other.owner) == (self.client, self.owner)):
+            if other is self or (ending and (other.client, other.owner) == (self.client, self.owner)):
                 other.drain()
         drained, spent = bool(self.out_since), time.monotonic() - began
         try:
@@ -994,39 +1004,65 @@ class _Registration:
         return "self"
 
 
-class _Terminator:
-    """Handles SIGTERM while this process has registrations, unless the program does. It drains them first."""
+class _Terminator(int):
+    """Handles SIGTERM while this process has registrations, unless the program does. It drains them first.
+
+    It is the number of SIG_DFL, which is therefore what the module signal reports. Programs that look at the previous
+    handler, to chain to it or to yield to it, behave as they do without a registration.
+    """
+
+    current: "_Terminator | None" = None  # that of this process, or of the one that forked it
 
     def __init__(self) -> None:
-        self.first = 0.0
+        self.owner, self.first, self.once = os.getpid(), 0.0, threading.Lock()
+        self.signals, self.wakeup = socket.socketpair()  # never closed, because the program may restore the descriptor
+        self.wakeup.setblocking(False)
+        _new_thread(self.watch).start()
 
     @classmethod
     def install(cls) -> None:
-        if _main_thread_pid() and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
-            _track_terminations()  # it keeps a new child from missing a signal
-            signal.signal(signal.SIGTERM, cls())
+        if not _main_thread_pid() or _signal.getsignal(signal.SIGTERM) != signal.SIG_DFL:
+            return
+        _track_terminations()  # it keeps a new child from missing a signal
+        if cls.current is None or cls.current.owner != os.getpid():
+            cls.current = cls()
+        _signal.signal(signal.SIGTERM, cls.current)
+        _swap_wakeup_fd(-1, cls.current.wakeup.fileno())
 
     @classmethod
     def uninstall(cls) -> None:
-        if _main_thread_pid() and isinstance(signal.getsignal(signal.SIGTERM), cls) and not cls.own():
+        if (self := cls.current) is None or not _main_thread_pid() or cls.own():
+            return
+        _swap_wakeup_fd(self.wakeup.fileno(), -1)
+        if self.installed():
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
+            if self.once.locked() and self.owner == os.getpid():  # the block has ended during the drain
+                signal.raise_signal(signal.SIGTERM)
 
     @staticmethod
     def own() -> list[_Registration]:
         return [r for r in _registrations.copy() if r.owner == os.getpid()]
 
+    def installed(self) -> bool:
+        return _signal.getsignal(signal.SIGTERM) is self
+
     def __call__(self, number: int, _frame: object) -> None:
-        handler: object = signal.getsignal(number)
-        if handler is not self:
-            return  # the program's own handler has called its predecessor
-        if not self.own() or (self.first and time.monotonic() - self.first > REPEAT):
+        self.first = self.first or time.monotonic()
+        if not self.own() or time.monotonic() - self.first > REPEAT:
             signal.signal(number, signal.SIG_DFL)
             signal.raise_signal(number)
-        elif not self.first:
-            self.first = time.monotonic()
-            _thread.start_new_thread(self.terminate, ())  # the main thread may be the one that serves
+        _thread.start_new_thread(self.terminate, ())  # the main thread may be the one that serves
+
+    def watch(self) -> None:
+        """Notices the signal while the main thread is in native code, where Python runs no handler."""
+        with contextlib.suppress(OSError):  # the program has closed all descriptors
+            while (numbers := self.signals.recv(4096)) and os.getpid() == self.owner:
+                if signal.SIGTERM in numbers and self.installed():
+                    self.terminate()
 
     def terminate(self) -> None:
+        if not self.once.acquire(blocking=False):
+            return
         threads = [_new_thread(r.close) for r in self.own()]
         for thread in threads:
             thread.start()
@@ -1035,6 +1071,13 @@ class _Terminator:
         os.kill(os.getpid(), signal.SIGTERM)
         time.sleep(REPEAT)
         os._exit(128 + signal.SIGTERM)  # the main thread is in native code, or this is a container's first process
+
+
+def _swap_wakeup_fd(old: int, new: int) -> None:
+    """Replaces the descriptor to which Python writes the numbers of signals, unless an event loop has set its own."""
+    found = signal.set_wakeup_fd(new)
+    if found != old:
+        signal.set_wakeup_fd(found)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -1403,8 +1446,6 @@ class _StopHandler:
     def __init__(self, client: Client) -> None:
         self.client, self.owner, self.terminated_at = client, os.getpid(), _track_terminations()
         self.previous = {n: signal.getsignal(n) or signal.SIG_DFL for n in _SIGNALS}
-        if isinstance(self.previous[signal.SIGTERM], _Terminator):
-            self.previous[signal.SIGTERM] = signal.SIG_DFL
         self.first: dict[bool, float] = {}  # terminate lets a loop finish even after a signal to the group
         self.last = 0.0
 

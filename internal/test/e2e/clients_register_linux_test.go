@@ -141,6 +141,79 @@ with muster.Client().register("web", "one", "127.0.0.1", 1, drain_delay=3600):
 	h.await("/v1/services/web/instances/one", "is not registered", true)
 }
 
+func TestAForkAfterPythonsRegisterDoesNotInheritItsPresence(t *testing.T) {
+	t.Parallel()
+	prereq.Programs(t, "python3")
+	h := newScriptHost(t)
+	const script = `import muster, os, socket, time
+connect = socket.create_connection
+socket.create_connection = lambda *args: (connect(*args), time.sleep(0.3))[0]  # as slow as a TLS handshake
+with muster.Client().register("web", "one", "127.0.0.1", 1, ttl=300):
+    time.sleep(0.1)
+    if os.fork() == 0:
+        os.closerange(1, 3)
+    else:
+        time.sleep(1)  # nothing shows that a request for presence has been accepted
+        print("forked", flush=True)
+    time.sleep(25)`
+	d := h.start(h.memberURL, "python3", "-c", script)
+	d.Await(t, time.Minute, "forked")
+	d.Signal(t, syscall.SIGKILL)
+	h.await("/v1/services/web/instances/one", `"status":"SUSPECT"`, true)
+}
+
+func TestARegistrationKeepsPythonsHabitsOnSIGTERM(t *testing.T) {
+	t.Parallel()
+	prereq.Programs(t, "python3")
+	h := newScriptHost(t)
+	wants := map[string]string{
+		"chain": "exit status 3", "polite": "exit status 3", "parent": "exit status 3", "native": "exit status 143",
+		"finish": "signal: terminated", "restore": "signal: terminated",
+	}
+	programs := map[string]*cluster.Daemon{}
+	for habit := range wants {
+		programs[habit] = h.start(h.memberURL, "python3", "testdata/apps/signals.py", habit)
+	}
+	for habit, d := range programs {
+		if habit != "parent" {
+			d.Await(t, time.Minute, "waiting")
+			d.Signal(t, syscall.SIGTERM)
+		}
+	}
+	for habit, d := range programs {
+		if got := d.Wait(t, time.Minute).String(); got != wants[habit] {
+			t.Errorf("%s ended with %q, want %q", habit, got, wants[habit])
+		}
+	}
+}
+
+func TestAScriptThatHandlesSIGTERMDrainsItsInstancesTogether(t *testing.T) {
+	t.Parallel()
+	forEachHoldScript(t, func(h holdScript) {
+		command := []string{"python3", "-c", `import muster, signal, sys, time
+signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+register = lambda name, client=muster.Client(): client.register("web", name, "127.0.0.1", 1, drain_delay=3600)
+with register("outer"), register("inner"):
+    print("waiting", flush=True)
+    time.sleep(3600)`}
+		if h.program == "node" {
+			command = []string{"node", "--input-type=module", "--eval", `
+				import { Client } from '../../../sdk/node/muster.mjs'
+				const client = new Client()
+				const register = (name) => client.register('web', name, '127.0.0.1', 1, { drainDelay: 3600 })
+				const [outer, inner] = [await register('outer'), await register('inner')]
+				process.on('SIGTERM', () => inner().then(outer))
+				setTimeout(() => {}, 3600_000)
+				console.log('waiting')`}
+		}
+		d := h.start(h.memberURL, command...)
+		d.Await(h.T, time.Minute, "waiting")
+		d.Signal(h.T, syscall.SIGTERM)
+		h.await("/v1/services/web/instances/outer", `"status":"DRAINING"`, true)
+		d.Signal(h.T, syscall.SIGKILL)
+	})
+}
+
 func TestScriptsSayThatAServerIsSilent(t *testing.T) {
 	t.Parallel()
 	forEachHoldScript(t, func(h holdScript) {

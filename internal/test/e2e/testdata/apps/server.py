@@ -10,8 +10,6 @@ instance, port, mode = sys.argv[1:]
 server = HTTPServer(("127.0.0.1", int(port)), SimpleHTTPRequestHandler)
 with muster.Client().register("web", instance, "127.0.0.1", int(port), check=mode == "check", ttl=300):
     if mode == "fork":  # a helper that outlives the program
-        while not muster._sockets:
-            time.sleep(0.02)
         if os.fork() == 0:
             os.closerange(1, 3)
             time.sleep(20)

@@ -205,7 +205,7 @@ export class Client {
    */
   async request(method, path, options = {}) {
     checkOptions(options, 'body', 'timeout', 'signal')
-    return this.#send(method, path, options, async (response) => JSON.parse((await text(response)) || 'null'))
+    return this.#send(method, path, options, readJSON)
   }
 
   /**
@@ -249,6 +249,7 @@ export class Client {
    */
   async register(service, instance, addr, port, fields = {}) {
     const registration = new Registration(this, String(service), String(instance), addr, port, fields, {
+      create: (path, body, timeout) => this.#send('PUT', path, { body, timeout, headers: hostHeaders() }, readJSON),
       hold: (path, signal) => this.#holdPresence(path, signal),
       release: (remove, wait) => this.#release(service, remove, wait),
       inOutage: () => this.#lateReleases > 0,
@@ -692,14 +693,13 @@ export class Client {
   /**
    * @template T
    * @param {string} method @param {string} path
-   * @param {RequestOptions & { held?: boolean }} options held makes it a request for presence
+   * @param {RequestOptions & { held?: boolean, headers?: Record<string, string> }} options held makes it a request for presence
    * @param {(response: http.IncomingMessage, setLimit: (seconds: number) => void) => Promise<T>} read
    *   may replace the timeout with setLimit
    */
-  async #send(method, path, { body, timeout = TIMEOUT, signal, held }, read) {
+  async #send(method, path, { body, timeout = TIMEOUT, signal, held, headers }, read) {
     const { url, socketPath } = locate(path.startsWith('/v3/') ? this.keysUrl : this.url, path)
     const endpoint = socketPath ? `unix:${socketPath}` : url.host
-    const headers = method === 'PUT' ? hostHeaders() : {}
     const options = { method, signal, headers, socketPath, auth: this.#login, agent: false, secureContext: this.#tls }
     const request = (url.protocol === 'https:' ? https : http).request(url, options)
     let connected = false
@@ -788,6 +788,7 @@ class Registration {
    * @param {Client} client @param {string} service @param {string} instance @param {string} addr @param {number} port
    * @param {Record<string, unknown>} fields
    * @param {{
+   *   create: (path: string, body: object, timeout: number) => Promise<any>,
    *   hold: (path: string, signal: AbortSignal) => Promise<void>,
    *   release: (remove: (timeout: number) => Promise<unknown>, wait: number) => Promise<unknown>,
    *   inOutage: () => boolean,
@@ -876,7 +877,7 @@ class Registration {
     if (this.check && !this.draining) await this.checkPort()
     if (!this.grant) {
       if (this.draining) return VERIFY_EVERY
-      const grant = await this.client.request('PUT', this.path, { body: { ...this.body, ...this.health }, timeout })
+      const grant = await this.internals.create(this.path, { ...this.body, ...this.health }, timeout)
       this.grant = grant
       this.reported = this.status
       this.renewAt = now() + grant.renew_every
@@ -1189,7 +1190,12 @@ function terminate() {
   void Promise.allSettled([...registrations].map((r) => r.close())).then(end)
 }
 
-/** Names this host, from which a member derives the default node of a registration. */
+/** @param {http.IncomingMessage} response */
+async function readJSON(response) {
+  return JSON.parse((await text(response)) || 'null')
+}
+
+/** Says that an instance runs on this host, from whose name a member derives the default node. */
 function hostHeaders() {
   const [host, { env }] = [hostname(), process]
   let pod = ''

@@ -273,8 +273,8 @@ class Client:
         with _finally(registration.close):
             try:
                 yield
-            except SystemExit:
-                registration.exiting = True
+            except (SystemExit, KeyboardInterrupt):
+                registration.exiting = bool(_main_thread_pid())  # elsewhere, they end only the thread
                 raise
             except Exception as error:
                 registration.failed = not isinstance(error, Stopped)
@@ -720,6 +720,7 @@ class Client:
         stop: Callable[[], bool] | None = None,
         stream: bool = False,
         held: Callable[[socket.socket], object] | None = None,
+        headers: dict[str, str] | None = None,
     ) -> Iterator[http.client.HTTPResponse]:
         """Sends a request. stop ends the wait for the response, and with stream also the wait for its body.
 
@@ -735,7 +736,6 @@ class Client:
             connect = _UnixConnection
         if body is not None and not isinstance(body, bytes):
             body = json.dumps(body).encode()
-        headers = {**self._headers, **_host_headers()} if method == "PUT" else self._headers
 
         unsent = True
         try:
@@ -744,7 +744,7 @@ class Client:
                 if held:
                     path += _prepare_hold(sock)
                     held(sock)
-                connection.request(method, path, body, headers)
+                connection.request(method, path, body, {**self._headers, **(headers or {})})
                 with http.client.HTTPResponse(sock, method=method) as response, _finally(lambda: _hang_up(sock)):
                     if stop:
                         _await_response(sock, response, timeout, stop)
@@ -904,7 +904,9 @@ class _Registration:
         if not self.grant:
             if self.leaving:
                 return _VERIFY_EVERY
-            self.grant = self.request("PUT", self.path, {**self.body, **self.health}, timeout)
+            body = {**self.body, **self.health}
+            with self.client._open("PUT", self.path, body, timeout, headers=_host_headers()) as response:
+                self.grant = json.loads(response.read())
             self.reported, self.renew_at = self.health, time.monotonic() + self.grant["renew_every"]
             self.hold(f"/v1/leases/{self.grant['lease']}")
         elif time.monotonic() >= self.renew_at:
@@ -1615,7 +1617,7 @@ def _prepare_hold(sock: socket.socket) -> str:
 
 
 def _host_headers() -> dict[str, str]:
-    """Names this host, from which a member derives the default node of a registration."""
+    """Says that an instance runs on this host, from whose name a member derives the default node."""
     host, pod = socket.gethostname(), ""
     if os.environ.get("KUBERNETES_SERVICE_HOST") or os.environ.get("POD_NAMESPACE"):
         pod = os.environ.get("POD_NAME", "")

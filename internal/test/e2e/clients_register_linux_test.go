@@ -214,6 +214,49 @@ with register("outer"), register("inner"):
 	})
 }
 
+func TestPythonDrainsItsOtherInstancesOnlyIfTheProgramEnds(t *testing.T) {
+	t.Parallel()
+	prereq.Programs(t, "python3")
+	h := newScriptHost(t)
+	const script = `import muster, signal, sys, threading, time
+signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job ignores it
+client = muster.Client()
+def job():
+    with client.register("web", "job", "127.0.0.1", 1, drain_delay=0):
+        sys.exit()
+register = lambda name: client.register("web", name, "127.0.0.1", 1, drain_delay=3600)
+with register("outer"), register("inner"):
+    (thread := threading.Thread(target=job)).start()
+    thread.join()
+    print("waiting", flush=True)
+    time.sleep(3600)`
+	d := h.start(h.memberURL, "python3", "-c", script)
+	d.Await(t, time.Minute, "waiting")
+	h.await("/v1/services/web/instances/job", "is not registered", true)
+	h.await("/v1/services/web/instances/outer", `"status":"PASSING"`, true)
+
+	d.Signal(t, syscall.SIGINT)
+	h.await("/v1/services/web/instances/outer", `"status":"DRAINING"`, true)
+	d.Signal(t, syscall.SIGKILL)
+}
+
+func TestAScriptsRequestForAnotherHostGetsNoNode(t *testing.T) {
+	t.Parallel()
+	forEachHoldScript(t, func(h holdScript) {
+		const path, body = "/v1/services/db/instances/a", `{"endpoints": [{"addr": "db.example", "port": 1}]}`
+		command := []string{"python3", "-c", fmt.Sprintf(`import muster
+muster.Client().request("PUT", %q, %s)`, path, body)}
+		if h.program == "node" {
+			command = []string{"node", "--input-type=module", "--eval", fmt.Sprintf(`
+				import { Client } from '../../../sdk/node/muster.mjs'
+				await new Client().request('PUT', %q, { body: %s })`, path, body)}
+		}
+		h.start(h.memberURL, command...).Wait(h.T, time.Minute)
+		h.await(path, "db.example", true)
+		h.await(path, `"node"`, false)
+	})
+}
+
 func TestScriptsSayThatAServerIsSilent(t *testing.T) {
 	t.Parallel()
 	forEachHoldScript(t, func(h holdScript) {

@@ -144,7 +144,8 @@ func (h *httpServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.handlers.Add(1)
 	defer h.handlers.Add(-1)
 	if conn, ok := r.Context().Value(connKey{}).(net.Conn); ok {
-		defer context.AfterFunc(h.aborted, func() { conn.Close() })() // it may have been hijacked
+		//nolint:contextcheck // only the server's abort ends a connection that may have been hijacked
+		defer context.AfterFunc(h.aborted, func() { conn.Close() })()
 	}
 
 	// HTTP/2 is left to the GOAWAY of Shutdown. One for each response would refuse the concurrent

@@ -177,6 +177,7 @@ func (c *candidacy) lead(
 		yielded = <-result
 	}()
 
+	//nolint:contextcheck // the watches outlast the leadership
 	follow := func(drains []hold.Drain) { c.follow(h.Token().Revision, drains) }
 	return false, work(ctx, &Leadership{h, context.WithValue(h.Context(), hold.FollowerKey{}, follow)})
 }

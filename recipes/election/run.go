@@ -40,7 +40,7 @@ func Run(ctx context.Context, c *sdk.Client, name string, value []byte, lead fun
 		if err != nil {
 			return errorSet.Describe(prefix(name), err)
 		}
-		for _, read := range candidate.follow(0, drains) {
+		for _, read := range candidate.follow(0, drains) { //nolint:contextcheck // the candidacy has ctx
 			<-read
 		}
 	}

@@ -54,7 +54,7 @@ func Relay(ctx context.Context, cluster grpc.ClientConnInterface, h Holder) erro
 		}
 		_ = up.CloseSend() // never fails
 		defer time.AfterFunc(reportTimeout, cancel).Stop()
-		<-failed
+		<-failed //nolint:errcheck // the holder has left, so nobody could be told
 		return nil
 	}
 

@@ -39,6 +39,7 @@ func fillNode(ctx context.Context, c *sdk.Client, in *registry.Instance) error {
 		}
 		// The registration reports any other error that matters. Label also makes a name valid.
 		in.Node = registry.Label(cmp.Or(agent.Node, localnode.Default(host)))
+		in.NodeAssumed = !agent.LocalRoles
 		return nil
 	})
 }

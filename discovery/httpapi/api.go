@@ -54,6 +54,9 @@ type Config struct {
 	// Node is the node of a registration that names none. If it is empty, the node is derived from
 	// the host name in the request's headers, if any.
 	Node string
+	// HasLocalRoles, if set, reports whether the caller in ctx acts with the local roles of Node. The
+	// cluster verifies the node of such a caller.
+	HasLocalRoles func(ctx context.Context) bool
 	// Hold watches a program until h.Wait returns. The context is that of Stand, from which Hold must
 	// fill in h.Conn. Its errors are gRPC statuses. If it is nil, requests for presence get 501.
 	Hold func(ctx context.Context, h presence.Holder) error

@@ -54,8 +54,8 @@ func (a *API) register(w http.ResponseWriter, q *http.Request) error {
 	if err != nil {
 		return explainCheck(err)
 	}
-	r.Node = cmp.Or(r.Node, a.cfg.Node, callersNode(q))
 	reg := registry.Registration{Instance: r.instance(ref)}
+	a.fillNode(q, &reg.Instance)
 	markZeros(&reg.Instance, raw)
 	if reg.Health, err = r.health(); err != nil {
 		return err
@@ -86,6 +86,16 @@ func (a *API) register(w http.ResponseWriter, q *http.Request) error {
 	g.Rev = store.Rev
 	httpx.WriteJSON(w, http.StatusOK, g)
 	return nil
+}
+
+// fillNode gives an instance its default node, if it names none.
+func (a *API) fillNode(q *http.Request, in *registry.Instance) {
+	if in.Node != "" {
+		return
+	}
+	verified := a.cfg.HasLocalRoles != nil && a.cfg.HasLocalRoles(q.Context())
+	in.Node = cmp.Or(a.cfg.Node, callersNode(q))
+	in.NodeAssumed = in.Node != "" && !verified
 }
 
 // callersNode returns the default node of the host that a request names, or "" if it names none.

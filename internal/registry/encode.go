@@ -136,6 +136,10 @@ func (i *Instance) Encode() []byte {
 	e.text("ns", i.NS)
 	e.text("svc", i.Svc)
 	e.text("node", i.Node)
+	if i.NodeAssumed {
+		e.key("node_assumed")
+		e.b = append(e.b, "true"...)
+	}
 	e.text("version", i.Version)
 	e.texts("tags", i.Tags)
 	e.textMap("meta", i.Meta)

@@ -104,6 +104,9 @@ type Instance struct {
 	ID, NS, Svc string
 	// Node is the DNS label of the host that runs the instance.
 	Node string
+	// NodeAssumed is set if Node is a program's default, which the cluster has not verified. It may
+	// name a pod or a job, so it serves for drains but is no evidence of a host. See KnownNode.
+	NodeAssumed bool
 	// Version is the software's version, free text.
 	Version string
 	// Tags are used to filter instances. The DNS name v2.tag.web.svc resolves to the instances of
@@ -169,6 +172,14 @@ type Zeros struct{ Weight, WarnWeight, Priority bool }
 
 // Ref returns the instance's name.
 func (i *Instance) Ref() Ref { return Ref{NS: i.NS, Svc: i.Svc, ID: i.ID} }
+
+// KnownNode returns the host whose failure the instance's expiry suggests, or "" if there is none.
+func (i *Instance) KnownNode() string {
+	if i.NodeAssumed {
+		return ""
+	}
+	return i.Node
+}
 
 // Normalize fills in the defaults so that the stored record is explicit: namespace "default", state
 // UP, weight 100, warn weight a tenth of the weight, priority 10 and protocol tcp. It converts

@@ -307,6 +307,8 @@ func (i *Instance) decodeMember(key, val string) (err error) {
 		i.Svc, err = parseString(val)
 	case "node":
 		i.Node, err = parseString(val)
+	case "node_assumed":
+		i.NodeAssumed, err = parseBool(val)
 	case "version":
 		i.Version, err = parseString(val)
 	case "tags":

@@ -67,6 +67,9 @@ func TestAProgramGetsTheNodeOfItsAgentAndKeepsItsID(t *testing.T) {
 		if in := f.instance(ref); in.Node != want || in.ID != registry.HostLabel(host)+"-80" {
 			t.Errorf("%s has the node %q; want %q, and the host name in its ID", ref, in.Node, want)
 		}
+		if got := f.instance(ref).NodeAssumed; got != (ref.Svc != "named") {
+			t.Errorf("%s: NodeAssumed is %t; want it only for a default node", ref, got)
+		}
 	}
 
 	for _, tc := range []struct{ svc, given, id, node string }{

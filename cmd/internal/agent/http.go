@@ -42,6 +42,8 @@ func (p *httpPart) start(ctx context.Context, a *agent) error {
 		Source: services, Client: registryClient{a.callers.Client, a.client, services},
 		Naming: registry.Naming{Zone: a.cfg.zone}, Logger: a.log,
 		Permit: a.mayLookUp, Await: services.Await, MaxStale: a.cfg.maxStale, Node: a.cfg.node,
+		HasLocalRoles: func(ctx context.Context) bool { return authcache.CallerOf(ctx).IsLocal() },
+
 		Hold: func(request context.Context, h presence.Holder) error { return a.relayPresence(ctx, request, h) },
 	})
 	for _, document := range a.otherRoutes() {

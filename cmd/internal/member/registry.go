@@ -115,7 +115,7 @@ func suspectConfig(keep time.Duration) node.SuspectConfig {
 		HostOf: func(key, value []byte) string {
 			_, ref, _ := registry.ParseKey(string(key))
 			in, _ := registry.DecodeInstance(ref, value) // an invalid record has no node
-			return in.Node
+			return in.KnownNode()
 		},
 		// A backup lists the hosts that have left since it was made.
 		Departed: sweep.MustExpire,

@@ -100,8 +100,8 @@ func (s *hostRecords) lastContact(l lease.Lease, joined, expired time.Time) time
 
 // noteExpiry records that an instance expired with the lease l, which is zero if it is unknown.
 func (s *hostRecords) noteExpiry(in *registry.Instance, l lease.Lease, at time.Time) {
-	if _, _, err := registry.ParseKey(registry.NodeOverrideKey(in.Node)); err != nil {
-		return // the instance has no valid node name
+	if _, _, err := registry.ParseKey(registry.NodeOverrideKey(in.KnownNode())); err != nil {
+		return // the instance names no host
 	}
 	var joined time.Time
 	if in.StartUnixMS != 0 {
@@ -219,13 +219,15 @@ func (s *hostRecords) plan(p *plan, v *machine.View, registry *catalog.Snapshot,
 }
 
 func (s *hostRecords) planInferred(p *plan, v *machine.View, registry *catalog.Snapshot, now time.Time) {
+	namesHost := func(i *catalog.InstanceView) bool { return !i.Instance.NodeAssumed }
 	for node, h := range s.losses {
 		c := changeOf(v, hostrecord.HostKey(node))
-		if c.rev != 0 || hasInstance(v, registry, node, nil) || now.Sub(h.Lost) >= hostrecord.Retention {
+		if c.rev != 0 || hasInstance(v, registry, node, namesHost) || now.Sub(h.Lost) >= hostrecord.Retention {
 			delete(s.losses, node)
 			continue
 		}
-		if !p.hasRoom(hostPuts) {
+		// The expiry of the remaining instances will note no loss, so this one waits for it.
+		if hasInstance(v, registry, node, nil) || !p.hasRoom(hostPuts) {
 			continue
 		}
 		slices.Sort(h.Services)

@@ -227,6 +227,20 @@ func TestSweepInfersAHostOnlyWhenAllItsInstancesHaveExpired(t *testing.T) {
 	})
 }
 
+func TestSweepInfersNoHostFromAnAssumedNode(t *testing.T) {
+	testSweep(t, func(f *fixture) {
+		assumed := func(in *registry.Instance) { in.Owner, in.NodeAssumed = "sdk", true }
+		f.register("web", "pod", f.lease(), assumed)
+		f.register("db", "shared", f.lease())
+		f.register("web", "shared", f.keptLease(), assumed)
+		f.expire()
+		f.wantKeys(hostrecord.HostPrefix, "")
+		f.kept = nil
+		f.expire()
+		f.wantKeys(hostrecord.HostPrefix, "shared")
+	})
+}
+
 func TestSweepOfANewLeaderFinishesTheWorkButRevivesNothing(t *testing.T) {
 	testSweep(t, func(f *fixture) {
 		f.register("forgotten", "h1", f.lease())

@@ -16,3 +16,13 @@ func (f *failover) OneUser() bool {
 
 // CallTimeout implements [clientinfo.Conn].
 func (f *failover) CallTimeout() time.Duration { return f.cfg.Timeout }
+
+// NoteAnswer implements [clientinfo.Conn].
+func (f *failover) NoteAnswer() { f.noteAnswer() }
+
+// Recovered implements [clientinfo.Conn].
+func (f *failover) Recovered() <-chan struct{} {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.pace.ended
+}

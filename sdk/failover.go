@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/identity/signin"
 	"github.com/musterhq/muster/internal/protocol/pulse"
+	"github.com/musterhq/muster/internal/protocol/refusal"
 )
 
 const (
@@ -53,6 +54,7 @@ type failover struct {
 	redialer   redialer
 	dials      dialBudget
 	waiting    waiting
+	refusals   refusal.Pacer
 
 	mu struct {
 		sync.Mutex
@@ -77,6 +79,7 @@ func newFailover(root context.Context, cfg Config, log *slog.Logger) (*failover,
 	f.done = make(chan struct{})
 	f.handshakes = make(chan struct{}, 1)
 	f.mu.pace.pauses = retry.Backoff{First: firstPause, Max: maxPause, Jitter: 0.25}
+	f.mu.pace.ended = make(chan struct{})
 	f.mu.side = make(map[string]*member)
 	if err := f.setEndpoints(cfg.Endpoints); err != nil {
 		return nil, errors.Join(err, f.close())

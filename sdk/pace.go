@@ -26,8 +26,9 @@ const (
 // pace is the state of that backoff.
 type pace struct {
 	pauses retry.Backoff
-	next   time.Time // when the next request may go ahead
-	ready  int       // the number of connected members at the last turn
+	next   time.Time     // when the next request may go ahead
+	ready  int           // the number of connected members at the last turn
+	ended  chan struct{} // closed and replaced when the backoff ends
 }
 
 // pickInTurn is like pick, but first waits for the turn of a background request that needs a leader.
@@ -98,6 +99,9 @@ func (f *failover) noteFailure(ctx context.Context, m *member, method string, er
 
 // noteAnswer ends the backoff. It is called when a member has answered a request that needs a leader.
 func (f *failover) noteAnswer() {
+	if note := f.cfg.Internal.OnAnswer; note != nil {
+		note()
+	}
 	f.dials.refill()
 	if f.leaderless.Load() {
 		f.leaderless.Store(false)
@@ -110,6 +114,8 @@ func (f *failover) noteAnswer() {
 	f.failure.Store(nil)
 	f.mu.pace.next = time.Time{}
 	f.mu.pace.pauses.Reset()
+	close(f.mu.pace.ended)
+	f.mu.pace.ended = make(chan struct{})
 	f.mu.Unlock()
 	f.signal()
 }

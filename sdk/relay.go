@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -33,7 +35,8 @@ func (c *Client) Relay() grpc.ClientConnInterface { return relay{c.conn} }
 type relay struct{ f *failover }
 
 func (r relay) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
-	if needsLeader(method, args) {
+	viaLeader := needsLeader(method, args)
+	if viaLeader {
 		ctx = withRequireLeader(ctx)
 	}
 	read, connecting := isRead(method, args), ctx
@@ -52,16 +55,17 @@ func (r relay) Invoke(ctx context.Context, method string, args, reply any, opts 
 		var trailer metadata.MD
 		err = m.cc.Invoke(call.ctx, method, args, reply, append(slices.Clip(opts), grpc.Peer(&p), grpc.Trailer(&trailer))...) //nolint:contextcheck // call.ctx derives from ctx
 		if err == nil {
-			if needsLeader(method, args) {
-				r.f.leaderless.Store(false)
-				r.f.dials.refill()
+			if viaLeader {
+				r.f.noteAnswer()
 			}
 			return final, nil
 		}
 		if rejected := call.rejected(err, trailer); rejected != nil {
 			return tryNext, rejected
 		}
-		last = classify(err, p.Addr != nil, read)
+		if last = classify(err, p.Addr != nil, read); last == final && viaLeader {
+			r.f.noteAnswer()
+		}
 		return last, err
 	})
 	if err == nil || read || last != tryNext {
@@ -83,7 +87,7 @@ func (r relay) NewStream(ctx context.Context, desc *grpc.StreamDesc, method stri
 		if err != nil {
 			return classify(err, false, true), err
 		}
-		opened = &relayedStream{ClientStream: s, call: call}
+		opened = &relayedStream{ClientStream: s, call: call, viaLeader: provesLeader(ctx, method)}
 		return final, nil
 	})
 	return opened, err
@@ -183,9 +187,19 @@ func (r relay) demoteOnFailure(ctx context.Context, m *member, err error) {
 	}
 }
 
+// provesLeader reports whether each response of a relayed stream shows that its member has a leader.
+// A member serves watches and reads without one, unless the caller forbids that.
+func provesLeader(ctx context.Context, method string) bool {
+	if method == pb.Watch_Watch_FullMethodName || strings.HasPrefix(method, "/etcdserverpb.KV/") {
+		return requiresLeader(ctx)
+	}
+	return needsLeader(method, nil)
+}
+
 type relayedStream struct {
 	grpc.ClientStream
-	call *relayedCall
+	call      *relayedCall
+	viaLeader bool // see provesLeader
 }
 
 func (s *relayedStream) RecvMsg(msg any) error {
@@ -199,6 +213,8 @@ func (s *relayedStream) RecvMsg(msg any) error {
 	}
 	if err != nil {
 		c.demoteOnFailure(c.ctx, c.m, err)
+	} else if s.viaLeader {
+		c.f.noteAnswer()
 	}
 	return err
 }

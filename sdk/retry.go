@@ -192,10 +192,15 @@ func needsLeader(method string, args any) bool {
 
 // withRequireLeader adds the metadata that makes a member without a leader reject the call.
 func withRequireLeader(ctx context.Context) context.Context {
-	if md, ok := metadata.FromOutgoingContext(ctx); ok && len(md.Get(rpctypes.MetadataRequireLeaderKey)) > 0 {
+	if requiresLeader(ctx) {
 		return ctx
 	}
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+}
+
+func requiresLeader(ctx context.Context) bool {
+	md, _ := metadata.FromOutgoingContext(ctx)
+	return len(md.Get(rpctypes.MetadataRequireLeaderKey)) > 0
 }
 
 // backoffDelay returns how long to wait after an attempt. The delay is zero until every member has

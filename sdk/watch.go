@@ -73,7 +73,8 @@ type WatchBatch struct {
 // blocks until the loop exits or it has yielded one of these errors: the context's error, a
 // [CompactedError] (which also matches [ErrOtherCluster] if the cluster was replaced),
 // [ErrPermissionDenied], [ErrWatchCanceled] or [ErrClosed]. A watch that a limit of the server
-// refuses is retried for 10 s, and then ends with ErrWatchCanceled.
+// refuses is retried for 10 s, and then ends with ErrWatchCanceled. Meanwhile the user's new and
+// refused watches take turns, so that together they send about one request a second.
 //
 // The watch runs in the calling goroutine. While the loop body runs, the member holds back further
 // events. Each range over the iterator starts a new watch.
@@ -85,11 +86,15 @@ func (c *Client) Watch(ctx context.Context, key string, opts ...Option) iter.Seq
 			yield(WatchBatch{}, err)
 			return
 		}
-		w := &watcher{req: r, next: r.rev, yield: yield}
+		w := &watcher{req: r, next: r.rev, yield: yield, room: c.conn.newAdmission()}
 		if r.rev != 0 {
 			w.epoch = given
 		}
 		for attempt, stream := 0, ctx; ; attempt++ {
+			if refused := w.room.awaitTurn(ctx, c, r.key); refused != nil {
+				yield(WatchBatch{}, refused)
+				return
+			}
 			begun := time.Now()
 			err := w.run(stream, c.conn) //nolint:contextcheck // it derives from ctx
 			if w.stopped {
@@ -111,8 +116,11 @@ func (c *Client) Watch(ctx context.Context, key string, opts ...Option) iter.Seq
 				continue
 			}
 			stream = ctx
-			if final := w.finalError(ctx, c, err); final != nil {
-				yield(WatchBatch{}, final)
+			if w.room.noteEnd(ctx, c.conn, err) {
+				continue
+			}
+			if !c.conn.canReopen(ctx, err) {
+				yield(WatchBatch{}, err)
 				return
 			}
 			// Reset the backoff only if the stream lasted for a while.
@@ -138,39 +146,7 @@ type watcher struct {
 	stopped  bool    // the consumer has left the loop
 	notified bool    // the Created batch has been yielded
 	parts    []Event // fragments of an unfinished batch
-	// refused is when the current series of refusals began. It is zero if there is none.
-	refused time.Time
-}
-
-// finalError returns the error with which the watch ends after a stream failed with err, or nil if
-// the watch should open another stream.
-func (w *watcher) finalError(ctx context.Context, c *Client, err error) error {
-	reason := refusalReason(err)
-	switch {
-	case reason == "" && !c.conn.canReopen(ctx, err):
-		return err
-	case reason == "":
-		w.refused = time.Time{}
-	case w.refused.IsZero():
-		w.refused = time.Now()
-	case time.Since(w.refused) >= refusalTimeout:
-		c.log.Warn("sdk: watch refused", "key", string(w.req.key), "because", reason)
-		return newError(ctx, pb.Watch_Watch_FullMethodName, "", status.Error(codes.FailedPrecondition, reason), ErrWatchCanceled)
-	}
-	return nil
-}
-
-// refusalReason describes the limit that refused a watch. It returns "" for any other error.
-func refusalReason(err error) string {
-	text := status.Convert(err).Message()
-	switch {
-	case errors.Is(err, ErrTooManyRequests):
-		return "watch refused: " + text + "; watch ranges instead of single keys, or use more connections"
-	// A cancellation has no code, so members and agents keep to these words.
-	case errors.Is(err, ErrWatchCanceled) && (strings.Contains(text, "watcher limit") || strings.Contains(text, "too many watches")):
-		return text
-	}
-	return ""
+	room     admission
 }
 
 func (r *request) watch(next int64) *pb.WatchRequest {
@@ -263,7 +239,9 @@ func (w *watcher) run(ctx context.Context, f *failover) (err error) {
 			}
 			return f.explainDenial(err, w.req.watch(0).GetCreateRequest())
 		}
-		w.refused = time.Time{}
+		if resp.GetCreated() {
+			w.room.noteAccepted(ctx, f)
+		}
 		if b, ok := w.accept(resp); ok && !w.yield(b, nil) {
 			w.stopped = true
 			return nil
@@ -394,7 +372,4 @@ const (
 	// It is long because members do not respond while they catch up. Health checks detect frozen
 	// members sooner.
 	progressTimeout = 20 * time.Second
-	// refusalTimeout is how long a refused watch is retried. A refusal may be brief, for example
-	// while a member still counts the streams of a broken connection.
-	refusalTimeout = 10 * time.Second
 )

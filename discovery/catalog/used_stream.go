@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/identity/binding"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/sdk"
@@ -97,7 +98,7 @@ func (u *follower) run() {
 	history := "" // as last reported by a member
 	for u.ctx.Err() == nil {
 		s := session{u: u, history: history}
-		began := time.Now()
+		began, recovered := time.Now(), clientinfo.Recovered(u.c.cfg.Client.Conn())
 		err := s.follow()
 		history = s.history
 		if u.ctx.Err() != nil {
@@ -116,7 +117,12 @@ func (u *follower) run() {
 		if !s.live {
 			delay -= time.Since(began) // the client has already waited for a connection
 		}
-		retry.Sleep(u.ctx, max(delay, 0))
+		select {
+		case <-u.ctx.Done():
+		case <-time.After(delay):
+		case <-recovered:
+			retry.Sleep(u.ctx, backoff.Delay(0)) // other calls may keep succeeding while this one fails
+		}
 	}
 }
 

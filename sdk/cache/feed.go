@@ -259,9 +259,10 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 	defer f.endStaleStart()
 	ctx = clientinfo.Background(ctx, 0)
 	for ctx.Err() == nil {
-		var permissions <-chan struct{}
+		var permissions, recovered <-chan struct{}
 		if f.cfg.Client != nil {
 			permissions = pulse.Of(f.cfg.Client.Conn()).Changed()
+			recovered = clientinfo.Recovered(f.cfg.Client.Conn())
 		}
 		epoch, err := f.sync(ctx)
 		if err == nil {
@@ -300,10 +301,15 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 		if !errors.Is(err, sdk.ErrPermissionDenied) {
 			permissions = nil
 		}
+		if !sdk.IsTransient(err) {
+			recovered = nil
+		}
 		select {
 		case <-ctx.Done():
 		case <-time.After(backoff.Next()):
 		case <-permissions:
+		case <-recovered:
+			retry.Sleep(ctx, backoff.Delay(0)) // other calls may keep succeeding while this one fails
 		}
 	}
 }

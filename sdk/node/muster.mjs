@@ -26,6 +26,8 @@ const RELEASE_LIMIT = 600 // seconds for which it then continues in the backgrou
 const VERIFY_EVERY = 3 // seconds between requests that verify that the agent still has a registration
 const CHECK_EVERY = 2 // seconds between a program's checks of its own port, and their timeout
 const DNS_TTL = 5 // seconds for which resolvers keep an answer, unless the service has a longer TTL
+const TURN_EVERY = 0.25 // seconds between the attempts of all of a client's refused watches and waiting calls
+const ROOM_AFTER = 2 // seconds without a refusal after which they no longer take turns
 const NO_PRESENCE = 60 // seconds between requests for presence at a server that refuses them
 const REPORT_TTL = 10 // seconds after which a rollout notices that a reader has crashed
 const EXIT_WAIT = 3 // seconds for which a final report may delay an exit
@@ -143,6 +145,8 @@ export class Client {
   #tls
   #ca
   #lateReleases = 0
+  #refusedAt = -Infinity
+  #nextTurn = 0
   #handlers = 0
   #finished = new AbortController() // aborted when the last handler has returned after stop
   /** @type {Map<string, Service>} */
@@ -464,7 +468,7 @@ export class Client {
       if (!isTransient(error)) throw error
       if (!warned) warn(`${error}; trying again`)
       warned = true
-      await sleep(pause(), this.stopped)
+      await this.#backOff(statusOf(error) === 429 || isLimit(error), this.stopped)
     }
   }
 
@@ -666,9 +670,12 @@ export class Client {
         received += chunk
         if (/"(events|canceled)":/.test(received)) break
       }
-      return received.includes('"events":')
+      return received
     })
-    if (!(await changed.catch(() => false))) await sleep(pause(), signal ?? this.#interruption)
+    const reply = await changed.catch(String)
+    if (reply.includes('"events":')) return
+    if (isLimit(reply) && now() - this.#refusedAt > ROOM_AFTER) warn(`${reply.trim()}; trying again`)
+    await this.#backOff(isLimit(reply), signal ?? this.#interruption)
   }
 
   /**
@@ -685,8 +692,22 @@ export class Client {
         if (!isTransient(error) || (limit && now() - began > limit)) throw error
         if (!limit) this.#interruption?.throwIfAborted()
         if (!warned) warn(`${error}; trying again`)
+        const stop = () => (limit ? now() - began > limit : this.#interruption?.aborted)
+        await this.#backOff(isLimit(error), signal, stop)
       }
-      await sleep(pause(), signal)
+    }
+  }
+
+  /**
+   * Waits before another attempt. Requests that a limit has refused also take turns, until stop.
+   * @param {boolean} refused @param {AbortSignal} [signal] @param {() => unknown} [stop]
+   */
+  async #backOff(refused, signal, stop) {
+    if (refused) this.#refusedAt = now()
+    while ((await sleep(pause(), signal)) && refused && !stop?.() && now() - this.#refusedAt < ROOM_AFTER) {
+      if (now() < this.#nextTurn) continue
+      this.#nextTurn = now() + TURN_EVERY
+      return
     }
   }
 
@@ -1351,6 +1372,8 @@ const isBackground = (signal) => signal !== undefined && background.has(signal)
 const statusOf = (error) => (error instanceof MusterError ? error.status : 0)
 /** @param {unknown} error */
 const isTransient = (error) => error instanceof MusterError && error.transient
+/** Reports whether a member or agent has no room for a watch or a waiting call. @param {unknown} reason */
+const isLimit = (reason) => /watcher limit|too many watches/.test(String(reason))
 /** @param {string} message */
 const warn = (message) => console.warn('muster:', message)
 /** @param {string} key */

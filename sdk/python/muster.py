@@ -44,6 +44,8 @@ WAIT = 50  # seconds for a waiting request; many proxies close a silent connecti
 STALE_AFTER = 3  # seconds after which a first read settles for stale data
 REPEAT = 0.25  # seconds within which two signals count as one; timeout(1) sends two
 
+_TURN_EVERY = 0.25  # seconds between the attempts of all of a client's refused watches and waiting calls
+_ROOM_AFTER = 2  # seconds without a refusal after which they no longer take turns
 _RELEASE_WAIT = 8  # seconds for which a release delays its caller; supervisors kill after 10
 _RELEASE_LIMIT = 600  # seconds for which it then continues in the background; leases outlast an outage
 _VERIFY_EVERY = 3  # seconds between requests that verify that the agent still has a registration
@@ -185,6 +187,7 @@ class Client:
         self._polled_in = 0  # the process whose main thread has read stopped
         self._loops: list[int] = []  # the process of each watch, work or subscribe that runs in a main thread
         self._late_release = threading.Thread()
+        self._refused_at = self._next_turn = float("-inf")
 
     def __getstate__(self) -> dict[str, Any]:
         return {**vars(self), "_tls": bool(self._tls), "_late_release": None, "_loops": []}
@@ -491,8 +494,8 @@ class Client:
                     raise
                 if not warned:
                     log.warning("%s; trying again", error)
-                warned = True
-            time.sleep(_pause())
+                warned, refused = True, error.status == 429 or _is_limit(error)
+            self._back_off(refused, stop)
 
     def _save_cursor(self, path: str) -> None:
         try:
@@ -675,14 +678,21 @@ class Client:
         body = "".join(json.dumps({"create_request": {**w, "start_revision": revision + 1}}) for w in watches).encode()
 
         def listen() -> None:
-            with contextlib.suppress(Error), self._open("POST", "/v3/watch", body, timeout) as response:
-                for line in response:
-                    result = json.loads(line).get("result", {})
-                    if "events" in result:
-                        return
-                    if result.get("canceled"):
-                        break
-            time.sleep(_pause())
+            reason = ""
+            try:
+                with self._open("POST", "/v3/watch", body, timeout) as response:
+                    for line in response:
+                        result = json.loads(line).get("result", {})
+                        if "events" in result:
+                            return
+                        if result.get("canceled"):
+                            reason = result.get("cancel_reason", "")
+                            break
+            except Error as error:
+                reason = str(error)
+            if _is_limit(reason) and time.monotonic() - self._refused_at > _ROOM_AFTER:
+                log.warning("%s; trying again", reason)
+            self._back_off(_is_limit(reason), lambda: self.stopped or stop())
 
         listener = _new_thread(listen)
         listener.start()
@@ -706,9 +716,20 @@ class Client:
                     raise Stopped from error
                 if not warned:
                     log.warning("%s; trying again", error)
-                warned = True
-            time.sleep(_pause())
+                warned, refused = True, _is_limit(error)
+            self._back_off(refused, (lambda: time.monotonic() - began > limit) if limit else stop or self._must_stop)
         raise Stopped  # under gevent, a forked child has a copy of the parent's call
+
+    def _back_off(self, refused: bool, stop: Callable[[], bool]) -> None:
+        """Waits before another attempt. Requests that a limit has refused also take turns, until stop."""
+        if refused:
+            self._refused_at = time.monotonic()
+        time.sleep(_pause())
+        while refused and not stop() and (now := time.monotonic()) - self._refused_at < _ROOM_AFTER:
+            if now >= self._next_turn:  # a race only adds an attempt
+                self._next_turn = now + _TURN_EVERY
+                return
+            time.sleep(_pause())
 
     @contextlib.contextmanager
     def _open(
@@ -1683,6 +1704,11 @@ def _read_events(response: http.client.HTTPResponse) -> Iterator[tuple[str, str,
             if b"data" in fields:
                 yield fields[b"event"].decode(), fields.get(b"id", b"").decode(), json.loads(fields[b"data"])
             fields = {}
+
+
+def _is_limit(reason: object) -> bool:
+    """Reports whether a member or agent has no room for a watch or a waiting call."""
+    return "watcher limit" in str(reason) or "too many watches" in str(reason)
 
 
 def _was_refused(error: Error) -> bool:

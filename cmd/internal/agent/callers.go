@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/protocol/relayed"
 	"github.com/musterhq/muster/internal/registry"
@@ -68,6 +69,7 @@ func (a *agent) openCallers(ctx context.Context, store sdk.Config) (err error) {
 	store.Username, store.Password, store.PasswordFrom, store.Tokens = "", "", nil, a.callers
 	store.Internal.Dial = append(slices.Clone(store.Internal.Dial), relayed.DialOption(),
 		grpc.WithChainUnaryInterceptor(a.callers.ExplainRefusals))
+	store.Internal.OnAnswer = clientinfo.AnswersRelease(a.client.Conn()) // so that the caches catch up
 	if a.callers.Client, err = sdk.Open(ctx, store); err != nil {
 		return err
 	}

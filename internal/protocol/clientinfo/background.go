@@ -3,6 +3,8 @@ package clientinfo
 import (
 	"context"
 	"time"
+
+	"google.golang.org/grpc"
 )
 
 // MaxWait is how long a background request waits for a member that is alive but does not answer it.
@@ -24,3 +26,10 @@ func InBackground(ctx context.Context) (timeout time.Duration, ok bool) {
 	timeout, ok = ctx.Value(backgroundKey{}).(time.Duration)
 	return timeout, ok
 }
+
+// Recovered returns a channel that is closed when an outage ends: at the client's next answer that
+// follows a failure. A loop gets it before an attempt, to cut short its own backoff afterwards.
+func Recovered(conn grpc.ClientConnInterface) <-chan struct{} { return conn.(Conn).Recovered() }
+
+// AnswersRelease returns an [Options.OnAnswer] that releases the background requests of conn.
+func AnswersRelease(conn grpc.ClientConnInterface) func() { return conn.(Conn).NoteAnswer }

@@ -25,6 +25,10 @@ type Conn interface {
 	OneUser() bool
 	// CallTimeout returns the time limit of a call whose context has no deadline.
 	CallTimeout() time.Duration
+	// NoteAnswer releases the client's background requests, because the cluster has answered another.
+	NoteAnswer()
+	// Recovered returns a channel that is closed by the next answer that follows a failure.
+	Recovered() <-chan struct{}
 }
 
 // Allowed reports whether a call made with ctx may share a request, a stream or a lease with other

@@ -17,6 +17,9 @@ type Options struct {
 	Account *signin.Account
 	// InProcess is set for a member's clients of itself.
 	InProcess bool
+	// OnAnswer, if set, is called for each answer that shows that the cluster has a leader. It must not
+	// block.
+	OnAnswer func()
 	// Dial is added to the options of each connection.
 	Dial []grpc.DialOption
 }

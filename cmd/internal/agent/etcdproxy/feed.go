@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
+	"github.com/musterhq/muster/internal/protocol/refusal"
 	"github.com/musterhq/muster/internal/protocol/relaylimit"
 )
 
@@ -43,6 +44,7 @@ type watchHub struct {
 	open, watchers atomic.Int64
 	budget         *budget.Budget
 	waitlist       *grpcbudget.Waitlist
+	refusals       refusal.Pacer // by account
 
 	// mu guards the maps below. It also guards some fields of the types feed, watcher and
 	// watchStream, whose comments say so.
@@ -141,6 +143,11 @@ func (p *Proxy) openFeed(ctx, parent context.Context, c caller, t topic, start i
 		_ = stream.SendMsg(createRequest(create)) // if sending fails, RecvMsg returns the error
 		err = stream.RecvMsg(first)
 	}
+	if refusal.IsLimit(first.CancelReason) {
+		p.watches.refusals.Refused(account, first.CancelReason)
+	} else {
+		p.watches.refusals.MayHaveRoom(account)
+	}
 	if err != nil || first.Canceled {
 		stop(nil)
 		return nil, first, sharedStreamError(err)
@@ -179,6 +186,7 @@ func (p *Proxy) startFeed(f *feed, w *watcher) {
 	}
 	p.wg.Go(func() {
 		defer h.open.Add(-1)
+		defer h.refusals.MayHaveRoom(f.account)
 		err := f.read(p.local)
 		defer f.dropStream()
 		h.mu.Lock()

@@ -1,6 +1,7 @@
 package etcdproxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -47,6 +48,7 @@ type rig struct {
 	bindingFile     string
 	link            atomic.Pointer[net.Conn]
 	services        []func(grpc.ServiceRegistrar) // added to the member by the next bootstrap
+	streams         uint32                        // if set, the next member's limit of streams per connection
 }
 
 type stubs struct {
@@ -78,6 +80,7 @@ func (r *rig) bootstrap() {
 	cfg.Logger, cfg.Registry = r.cfg.Logger, prometheus.NewRegistry()
 	cfg.WatchProgressNotifyInterval = 500 * time.Millisecond
 	cfg.Services = r.services
+	cfg.MaxConcurrentStreams = cmp.Or(r.streams, cfg.MaxConcurrentStreams)
 	s := must.Get(server.Open(r.ctx, cfg))
 	r.Cleanup(func() { s.Close(context.WithoutCancel(r.ctx)) })
 	<-s.Ready()

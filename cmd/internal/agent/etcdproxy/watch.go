@@ -143,6 +143,13 @@ func (s *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) erro
 // member rejects the watch, the watcher gets no feed. If the cluster was restored or replaced,
 // connect cancels the watcher and returns a nil response.
 func (s *watchStream) connect(ctx context.Context, w *watcher, start int64) (first *pb.WatchResponse, err error) {
+	if w.feed == nil { // a running watch may guard a lock, so only a member may refuse it
+		account := s.caller.call.account() //nolint:contextcheck // the stream's context names the client
+		if reason := s.watches.refusals.Try(ctx, account); reason != "" {
+			return refusedWatch(reason), nil
+		}
+	}
+
 	var f *feed
 	w.topic.history = s.history
 	reserved, err := s.reserveCatchUp(ctx, w.topic, start)

@@ -51,9 +51,15 @@ func (p *Proxy) refuseStream(c *call, method string) error {
 	p.noteRefusal(c, tooManyStreams)
 	if method == pb.Watch_Watch_FullMethodName {
 		// Like a member, cancel the first watch, which all clients report. The stream ends anyway.
-		_ = c.SendMsg(&pb.WatchResponse{Header: new(pb.ResponseHeader), WatchId: noWatch, Created: true, Canceled: true, CancelReason: tooManyStreams})
+		_ = c.SendMsg(refusedWatch(tooManyStreams))
 	}
 	return status.Error(codes.ResourceExhausted, tooManyStreams)
+}
+
+func refusedWatch(reason string) *pb.WatchResponse {
+	return &pb.WatchResponse{
+		Header: new(pb.ResponseHeader), WatchId: noWatch, Created: true, Canceled: true, CancelReason: reason,
+	}
 }
 
 func (p *Proxy) noteRefusal(c *call, reason string) {

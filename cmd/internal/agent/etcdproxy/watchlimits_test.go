@@ -1,6 +1,59 @@
 package etcdproxy
 
-import "testing"
+import (
+	"context"
+	"fmt"
+	"os"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/protocol/refusal"
+	"github.com/musterhq/muster/internal/testutil/must"
+)
+
+func TestAClientThatRepeatsRefusedWatchesCostsTheMemberLittle(t *testing.T) {
+	r := newRig(t)
+	r.stop()
+	must.Do(t, os.RemoveAll(r.bindingFile))
+	r.streams = 100
+	r.bootstrap()
+	r.start()
+
+	watches := 0
+	watch := func(ctx context.Context) (reason string) {
+		watches++
+		s := must.Get(r.through.Watch(ctx))
+		must.Do(t, s.Send(createRequest(&pb.WatchCreateRequest{Key: fmt.Append(nil, watches)})))
+		return must.Get(s.Recv()).CancelReason
+	}
+	filling, release := context.WithCancel(r.ctx)
+	defer release()
+	for watch(filling) == "" {
+	}
+
+	began := time.Now()
+	for range 500 {
+		if reason := watch(filling); !refusal.IsLimit(reason) {
+			t.Fatalf("got the reason %q, want the member's limit", reason)
+		}
+	}
+	asked := 0.0
+	for _, family := range must.Get(r.memberMetrics.Gather()) {
+		if family.GetName() == "muster_server_watches_refused_total" {
+			for _, m := range family.Metric {
+				asked += m.GetCounter().GetValue()
+			}
+		}
+	}
+	if most := 7 + 2*time.Since(began).Seconds(); asked < 1 || asked > most {
+		t.Errorf("the member has refused %v watches, want at most %.0f", asked, most)
+	}
+
+	release()
+	r.await("a watch is accepted again", func() bool { return watch(r.ctx) == "" })
+}
 
 func TestOneAccountsWatchesDoNotShutOutAnothers(t *testing.T) {
 	h := watchHub{owned: map[string]int{}}

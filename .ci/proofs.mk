@@ -121,6 +121,9 @@ recovery-under-load: build ## Check that members with little spare CPU time reco
 crowd: ## Check that a member with 256 MiB survives reconnecting TLS clients; needs root (CLIENTS=3200)
 	$(GO) test ./internal/test/e2e -run TestASmallMemberSurvivesACrowd -v -count=1 -args -crowd=$(or $(CLIENTS),3200)
 
+leaks: ## Check that three members with 256 MiB survive clients that leak watches and waiting calls; needs root
+	$(GO) test ./internal/test/e2e -run TestLeaksLeaveSmallMembersAlive -v -count=1 -args -leaks
+
 ageing: $(PREVIOUS) ## Check that members with 512 MiB survive history, a full store, an undo and an upgrade; needs root
 	$(GO) test ./internal/test/e2e -run TestSmallMembers -v -count=1 -timeout 30m -args -ageing
 

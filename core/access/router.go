@@ -51,6 +51,9 @@ type RouterConfig struct {
 	Refused func(path, user, from string, err error)
 	// Budget bounds the memory and work of all requests. Nil means no bound.
 	Budget *budget.Budget
+	// Hold, if set, counts the memory of a request to the route with the given path while it is
+	// served. If it fails, the request gets status 429.
+	Hold func(q *http.Request, path string) (release func(), err error)
 }
 
 // A Refuser is a handler that writes the router's rejections in its own error format.
@@ -273,7 +276,7 @@ func (r *Router) dispatch(w http.ResponseWriter, q *http.Request, row *mount) {
 	if q.Body != nil && q.Body != http.NoBody && row.Body != Stream {
 		q.Body = &timedBody{ReadCloser: http.MaxBytesReader(w, q.Body, r.bodyLimit(row)), control: http.NewResponseController(w)}
 	}
-	r.serve(w, q, row)
+	r.serveHeld(w, q, row)
 }
 
 func (r *Router) noteRefusal(ctx context.Context, row *mount, c *Conn, err error) {

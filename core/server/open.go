@@ -102,6 +102,9 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	}
 
 	s.budget = budget.New(budgetBytes)
+	if limit := s.cfg.memory.high; limit > 0 {
+		s.budget.LimitMemory(limit, func() int64 { return s.mux.memory.used(len(s.mux.slots)) })
+	}
 	if tick, pressed := s.cfg.OnTick, s.cfg.OnMemoryPressure; tick != nil && pressed != nil {
 		s.cfg.OnTick = func(crowded bool) {
 			tick(crowded)

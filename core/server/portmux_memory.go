@@ -103,8 +103,11 @@ func (c *clientConn) awaitMemory(ctx context.Context) error {
 func (g *memoryGuard) isTight(conns int) bool { return !g.leaves(conns, g.limit/2) }
 
 func (g *memoryGuard) leaves(conns int, reserve int64) bool {
-	return conns <= assuredConns || liveMemory()+int64(conns)*g.perConn+reserve <= g.limit
+	return conns <= assuredConns || g.used(conns)+reserve <= g.limit
 }
+
+// used returns the memory that the member needs with the given number of connections.
+func (g *memoryGuard) used(conns int) int64 { return liveMemory() + int64(conns)*g.perConn }
 
 // admit returns errNoMemory unless the given number of connections leave the reserve free.
 func (g *memoryGuard) admit(host netip.Addr, conns int, reserve int64) error {

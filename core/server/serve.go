@@ -20,6 +20,7 @@ import (
 func (s *Server) newRouter() *access.Router {
 	return access.NewRouter(access.RouterConfig{
 		Authorizer: s.accessControl, Room: s.node.Room, Carry: s.rpc.ForCaller, Basic: s.authenticateBasic,
+		Hold:  s.rpc.HoldRequest,
 		Hosts: s.cfg.knownHosts(), Known: s.isOwnHost,
 		Message: int64(s.maxRequestBytes()) + 512<<10,
 		Origins: s.cfg.CORS, Budget: s.budget, Refused: s.noteRefusal,

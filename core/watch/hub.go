@@ -19,7 +19,8 @@ var (
 	ErrDuplicateID      = errors.New("watch id is in use on this stream: cancel the existing watch first, or let the server choose an ID")
 	ErrEmptyRange       = errors.New("watched range is empty: the range end must be greater than the start key")
 	ErrTooManyWatchers  = errors.New("this member has reached its watcher limit: watch ranges instead of single keys, or raise the limit")
-	ErrNoRoom           = errors.New("this member has reached its watcher limit: watches and waiting calls may use a third of its memory, and this user's share is used up: " +
+	ErrNoRoom           = errors.New("this member has reached its watcher limit: " +
+		"this client has used up its share of the member's memory limit: " +
 		"watch ranges instead of single keys, or give the member more memory")
 )
 

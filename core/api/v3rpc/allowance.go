@@ -3,6 +3,7 @@ package v3rpc
 import (
 	"context"
 	"net"
+	"sync/atomic"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/metadata"
@@ -31,6 +32,8 @@ const (
 	// mountedCost is the cost of a call to a mounted service, such as a lock or an election. It
 	// includes the streams that the service opens for the call.
 	mountedCost = 76 << 10
+	// requestCharge is the cost of an HTTP request that waits, with the streams opened for it.
+	requestCharge = 64 << 10
 	// waitingCost is the memory charged for a call or lease renewal that waits in its own
 	// goroutine.
 	waitingCost = 8 << 10
@@ -54,7 +57,7 @@ type allowanceListener struct {
 func (l allowanceListener) Accept() (net.Conn, error) {
 	conn, err := l.clientListener.Accept()
 	if c, ok := conn.(clientConn); ok {
-		c.from.limits = l.limits
+		c.from.limits, c.from.leaving = l.limits, new(atomic.Bool)
 		c.from.waits, c.from.others = budget.NewAllowance(connAllowance), budget.NewAllowance(connAllowance)
 		return c, err
 	}
@@ -74,7 +77,9 @@ func (l *limits) bounded(account string) string {
 // waits selects the pool. The initial charge is the cost argument plus the size of the call's
 // headers, in bytes. An in-process call is not charged, because the client request that caused it
 // has already been charged.
-func (l *limits) openTab(ctx context.Context, waits bool, cost int, account func() string) (_ *budget.Tab, release func(), _ error) {
+func (l *limits) openTab(
+	ctx context.Context, c budget.Client, waits bool, cost int, account func() string,
+) (_ *budget.Tab, release func(), _ error) {
 	o, remote := originOf(ctx)
 	if remote {
 		cost += headerCost(ctx)
@@ -84,8 +89,12 @@ func (l *limits) openTab(ctx context.Context, waits bool, cost int, account func
 	}
 	if !waits {
 		tab := l.others.Open(o.others, account)
+		if c != (budget.Client{}) {
+			tab.For(c)
+		}
 		if !tab.Take(cost) {
 			noteRefusal(ctx)
+			l.disconnectIfUseless(o, c)
 			return nil, nil, rpctypes.ErrGRPCRequestTooManyRequests
 		}
 		return tab, tab.Close, nil
@@ -93,19 +102,21 @@ func (l *limits) openTab(ctx context.Context, waits bool, cost int, account func
 	// These refusals do not throttle the connection, because that would delay its renewals.
 	reason := errNoStream
 	if leave, ok := grpcbudget.HoldStream(ctx, l.waitingStreams); ok {
-		if tab := l.ledger.Open(o.waits, account); tab.Take(cost) {
+		if tab := l.ledger.Open(o.waits, account).For(c); tab.Take(cost) {
 			return tab, func() { tab.Close(); leave() }, nil
 		}
 		leave()
 		reason = watch.ErrNoRoom
+		l.disconnectIfUseless(o, c)
 	}
 	l.guard.noteRefusedWatch(ctx, reason)
 	return nil, nil, waitError{reason}
 }
 
 // chargeCall is like openTab, for a unary call whose caller may not have been authenticated yet.
-func (l *limits) chargeCall(ctx context.Context, waits bool, cost int) (release func(), err error) {
-	_, release, err = l.openTab(ctx, waits, cost, func() string { return l.bounded(l.accountOfRequest(ctx)) })
+// The zero Client is for a brief call, which the member's free memory does not limit.
+func (l *limits) chargeCall(ctx context.Context, c budget.Client, waits bool, cost int) (release func(), err error) {
+	_, release, err = l.openTab(ctx, c, waits, cost, func() string { return l.bounded(l.accountOfRequest(ctx)) })
 	return release, err
 }
 

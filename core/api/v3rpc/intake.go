@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -45,7 +46,7 @@ func receive(ctx context.Context, decode func(any) error, r any) error {
 // waitForIntake waits until the connection has a free slot to read a request.
 func (o origin) waitForIntake(ctx context.Context) error {
 	if o.limits != nil {
-		release, err := o.limits.chargeCall(ctx, false, waitingCost)
+		release, err := o.limits.chargeCall(ctx, budget.Client{}, false, waitingCost)
 		if err != nil {
 			return err
 		}
@@ -69,7 +70,8 @@ type origin struct {
 	refusals      *refusals
 	limits        *limits // allowanceListener sets this field together with the allowances
 	waits, others *budget.Allowance
-	text          string // the address as a string, cached because every write is journaled with it
+	leaving       *atomic.Bool // see disconnectIfUseless
+	text          string       // the address as a string, cached because every write is journaled with it
 }
 
 func (o origin) String() string { return o.text }

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/core/watch"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 // maxWaiting bounds the total size of the stream messages that have been built and are waiting for
@@ -50,7 +51,9 @@ func (l *limits) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerIn
 	} else if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName {
 		cost = keepAliveCost
 	}
-	tab, release, err := l.openTab(ctx, access.Waits(info.FullMethod), cost, func() string {
+	waits := access.Waits(info.FullMethod)
+	client := l.clientOf(ctx, !waits || info.FullMethod == musterpb.Presence_Hold_FullMethodName)
+	tab, release, err := l.openTab(ctx, client, waits, cost, func() string {
 		if s.admitted == nil {
 			return l.bounded(l.accountOfRequest(ctx))
 		}

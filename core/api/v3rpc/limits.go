@@ -139,7 +139,7 @@ func (l *limits) chargeRequest(serve grpc.MethodHandler, mounted, waits bool) gr
 			return serve(srv, ctx, decode, in)
 		}
 		if mounted {
-			release, err := l.chargeCall(ctx, waits, mountedCost)
+			release, err := l.chargeCall(ctx, l.clientOf(ctx, !waits), waits, mountedCost)
 			if err != nil {
 				return nil, err
 			}

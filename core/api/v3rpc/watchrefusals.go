@@ -43,21 +43,31 @@ func newWatchRefusals() *watchRefusals {
 	}}
 }
 
-// noteRefusedWatch counts and logs err if it reports a limit on watches.
-func (g *guard) noteRefusedWatch(ctx context.Context, err error) {
-	r := g.metrics.refused
+// count counts err if it reports a limit on watches, and reports whether to log it.
+func (r *watchRefusals) count(err error) bool {
 	counter := r.byLimit[err.Error()]
 	if counter == nil {
-		return
+		return false
 	}
 	counter.Inc()
-	if now := time.Now().UnixNano() / int64(refusalLogInterval); r.logged.Swap(now) != now {
-		if entered, denied := g.authorizeFor(ctx, access.Keys); denied == nil {
-			ctx = entered
-		}
-		user, from := g.client(ctx)
-		g.log.Warn("refused a watch or a waiting call", "user", user, "from", from, "error", err)
+	now := time.Now().UnixNano() / int64(refusalLogInterval)
+	return r.logged.Swap(now) != now
+}
+
+// noteRefusedWatch counts and logs err if it reports a limit on watches.
+func (g *guard) noteRefusedWatch(ctx context.Context, err error) {
+	if !g.metrics.refused.count(err) {
+		return
 	}
+	if entered, denied := g.authorizeFor(ctx, access.Keys); denied == nil {
+		ctx = entered
+	}
+	user, from := g.client(ctx)
+	g.logRefusedWatch(user, from, err)
+}
+
+func (g *guard) logRefusedWatch(user, from string, err error) {
+	g.log.Warn("refused a watch or a waiting call", "user", user, "from", from, "error", err)
 }
 
 // A waitError refuses a call that would wait for events. It holds the reason.

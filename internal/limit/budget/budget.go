@@ -42,6 +42,7 @@ type Budget struct {
 	inbound    *Budget
 	converting *Gate        // limits how many handlers encode a reply at once; see Convert
 	oversize   *Gate        // nil unless LimitOversize was called
+	tally      *tally       // nil unless LimitMemory was called
 	serving    atomic.Int64 // number of requests in Serve
 
 	mu   sync.Mutex // guards the fields below, and all accounts, holds and gates

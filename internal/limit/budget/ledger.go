@@ -9,16 +9,19 @@ import (
 // Ledger never makes callers wait, and never takes memory back. Once it reaches its limit, it
 // grants more memory only to accounts that use less than an equal share. The total never exceeds
 // the limit by more than a quarter.
+//
+// Apart from that limit, Tabs are subject to the process's memory; see [Budget.LimitMemory].
 type Ledger struct {
-	limit int64
-	held  atomic.Int64 // bytes in all Tabs, whether or not they count against the limit
+	budget *Budget
+	limit  int64
+	held   atomic.Int64 // bytes in all Tabs, whether or not they count against the limit
 
 	mu       sync.Mutex // guards the fields below
 	used     int64
 	accounts map[string]int64
 }
 
-// Unbounded is an account that a Ledger neither limits nor counts.
+// Unbounded is an account that a Ledger limits only by the process's memory.
 const Unbounded = "\x00\x00"
 
 // pressingBytes is the memory in a ledger's Tabs that counts as pressure however large the ledger is.
@@ -30,7 +33,7 @@ const pressingBytes = 16 << 20
 // the limit, or more than 16 MiB. Bytes taken from allowances and bytes charged to the Unbounded
 // account count towards that total.
 func (b *Budget) NewLedger(limit int64) *Ledger {
-	l := &Ledger{limit: limit, accounts: map[string]int64{}}
+	l := &Ledger{budget: b, limit: limit, accounts: map[string]int64{}}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.ledgers = append(b.ledgers, l)
@@ -69,16 +72,13 @@ func (l *Ledger) release(account string, n int64) {
 
 func (l *Ledger) add(account string, n int64) {
 	l.used += n
-	if l.accounts[account] += n; l.accounts[account] == 0 {
-		delete(l.accounts, account)
-	}
+	addTo(l.accounts, account, n)
 }
 
 func (l *Ledger) underPressure() bool { return l.held.Load() > min(l.limit/4, pressingBytes) }
 
 // Allowance is the number of bytes that one connection may use before it has to take bytes from a
-// Ledger. Ordinary clients stay within their allowance, so they never take the ledger's lock.
-// Allowances do not count against the ledger's limit, so many connections together can exceed it.
+// Ledger. Allowances count against the process's memory, but not against the ledger's limit.
 type Allowance struct{ left atomic.Int64 }
 
 // NewAllowance returns an allowance of n bytes.
@@ -94,18 +94,27 @@ type Tab struct {
 	ledger    *Ledger
 	allowance *Allowance
 	account   func() string
+	tally     *tally // nil if the process's memory does not limit the Tab
+	client    Client
 
 	mu sync.Mutex // guards the fields below
 	// The account's name, cached from the first call of the function account.
-	name           string
-	allowed, drawn int64 // bytes taken from the allowance and from the ledger
-	closed         bool
+	name            string
+	allowed, drawn  int64 // bytes taken from the allowance and from the ledger
+	tallied, spared int64 // see tally.take
+	closed          bool
 }
 
 // Open returns an empty Tab. The argument account is a function that names the account to charge.
 // The Tab calls it when the allowance first runs out.
 func (l *Ledger) Open(allowance *Allowance, account func() string) *Tab {
 	return &Tab{ledger: l, allowance: allowance, account: account}
+}
+
+// For makes the empty Tab t count against the process's memory on behalf of c, and returns t.
+func (t *Tab) For(c Client) *Tab {
+	t.tally, t.client = t.ledger.budget.tally, c
+	return t
 }
 
 // Take counts n more bytes if the limits allow it, and reports whether it did.
@@ -119,6 +128,13 @@ func (t *Tab) Take(n int) bool {
 		return false
 	}
 	size := int64(n)
+	if more := t.allowed + t.drawn + size - t.client.Prepaid - t.tallied; t.tally != nil && more > 0 {
+		spared, ok := t.tally.take(t.client, more)
+		if !ok {
+			return false
+		}
+		t.tallied, t.spared = t.tallied+more, t.spared+spared
+	}
 	if t.allowance.left.Add(-size) >= 0 {
 		t.allowed += size
 		t.ledger.held.Add(size)
@@ -129,6 +145,7 @@ func (t *Tab) Take(n int) bool {
 		t.name = t.account()
 	}
 	if !t.ledger.take(t.name, size) {
+		t.settle()
 		return false
 	}
 	t.drawn += size
@@ -166,4 +183,14 @@ func (t *Tab) release(n int64) {
 	n = min(n, t.allowed)
 	t.allowed -= n
 	t.allowance.left.Add(n)
+	t.settle()
+}
+
+// settle returns to the tally the bytes that t does not hold.
+func (t *Tab) settle() {
+	if n := t.tallied - max(0, t.allowed+t.drawn-t.client.Prepaid); n > 0 {
+		spared := min(n, t.spared)
+		t.tally.release(t.client, n, spared)
+		t.tallied, t.spared = t.tallied-n, t.spared-spared
+	}
 }

@@ -1,19 +1,36 @@
 // Package relayed marks the gRPC calls that an agent makes for its clients. All of those clients
 // share the agent's connection, so a member must not take that connection for one client.
 //
-// Any client can send the mark. It therefore only ever withholds a conclusion, and grants nothing.
+// Any client can send the mark. It therefore only ever withholds a conclusion, and grants nothing
+// that another connection would not get.
 // The mark of local programs is different, and counts only with an enrolled agent's certificate.
 package relayed
 
 import (
+	"cmp"
 	"context"
+	"net/url"
+	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 )
 
-// Key is the metadata key of the mark. Its value is ignored.
+// Key is the metadata key of the mark. Its value is "1", or the result of [Describe].
 const Key = "muster-relayed"
+
+// Describe returns a mark that names a client by its address and user agent. A member that is short
+// of memory uses it to tell the agent's clients apart.
+func Describe(address, userAgent string) string {
+	const longest = 100
+	return url.QueryEscape(address) + "/" + url.QueryEscape(userAgent[:min(len(userAgent), longest)])
+}
+
+// Client returns opaque names for the connection and the program behind an incoming relayed call.
+func Client(ctx context.Context) (conn, program string) {
+	conn, program, _ = strings.Cut(cmp.Or(metadata.ValueFromIncomingContext(ctx, Key)...), "/")
+	return conn, program
+}
 
 // NoToken is the token that an agent sends for a caller that has none. A member ignores this token
 // while authentication is disabled, and rejects it otherwise. If the agent sent no token at all,

@@ -8,11 +8,13 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/internal/identity/historyid"
 	relaymark "github.com/musterhq/muster/internal/protocol/relayed"
 )
@@ -49,7 +51,8 @@ type caller struct {
 	local bool // token stands for the host's local roles
 	// admission is set for a caller that lacks only a local role. It says how to grant one.
 	admission  string
-	viaGateway bool // the call was a JSON request
+	mark       string // for a call that waits, the value of relaymark.Key
+	viaGateway bool   // the call was a JSON request
 	// The certificate's common name; unverified and used only in an error message.
 	certificate string
 	needsLeader bool
@@ -83,6 +86,9 @@ func (p *Proxy) callerOf(ctx context.Context) (c caller) {
 				c.admission = p.cfg.Callers.Admission()
 			}
 		}
+		if method, _ := grpc.Method(ctx); access.Waits(method) {
+			c.mark = relaymark.Describe(client.Addr.String(), first("user-agent"))
+		}
 		c.viaGateway = !direct
 		if c.viaGateway && first(unadmittedKey) != "" {
 			c.admission = p.cfg.Callers.Admission()
@@ -99,7 +105,7 @@ func (c caller) isAnonymous() bool { return c.token == "" || c.local }
 func (c caller) outgoing(ctx context.Context) context.Context {
 	md := metadata.Pairs(c.metadata...)
 	md.Set(rpctypes.TokenFieldNameGRPC, cmp.Or(c.token, noToken))
-	md.Set(relaymark.Key, "1")
+	md.Set(relaymark.Key, cmp.Or(c.mark, "1"))
 	if c.needsLogin {
 		md.Set(relaymark.NeedsLoginKey, "1")
 	}

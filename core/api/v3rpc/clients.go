@@ -1,0 +1,98 @@
+package v3rpc
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/watch"
+	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/protocol/relayed"
+)
+
+// disconnectDelay lets a refused client read the refusal before its connection is closed.
+const disconnectDelay = time.Second
+
+var errNoRoomForRequest = fmt.Errorf("too many requests: %w", watch.ErrNoRoom)
+
+// clientOf identifies the client of a call that may not have been authenticated yet. It does not
+// block: a user whom this member does not know yet counts as anonymous.
+func (l *limits) clientOf(ctx context.Context, vital bool) budget.Client {
+	c := budget.Client{Conn: l.guard.carrier.remote(ctx), Vital: vital}
+	c.Host, c.Program = hostOf(c.Conn), cmp.Or(metadata.ValueFromIncomingContext(ctx, "user-agent")...)
+	if o, remote := originOf(ctx); !remote {
+		c.Prepaid = requestAllowance
+	} else if c.Host == c.Conn { // the clients of a Unix socket have no addresses
+		c.Conn = fmt.Sprintf("%p", o.Conn)
+	}
+	if relayed.Is(ctx) {
+		conn, program := relayed.Client(ctx)
+		c.Route, c.Conn, c.Program = relayed.Key, c.Conn+" "+conn, program
+	}
+
+	ended, cancel := context.WithCancel(ctx)
+	cancel()
+	if entered, err := l.guard.authorizeFor(ended, access.Keys); err == nil {
+		c.User = access.From(entered).User
+	}
+	return c
+}
+
+func hostOf(address string) string {
+	if host, _, err := net.SplitHostPort(address); err == nil {
+		return host
+	}
+	return address
+}
+
+// disconnectIfUseless closes the connection of a refused call if it only takes memory. Otherwise one
+// program's connections would keep all other clients of its host from connecting. An agent's connection
+// serves other clients too.
+func (l *limits) disconnectIfUseless(o origin, c budget.Client) {
+	if o.Conn == nil || c.Route == relayed.Key || !l.budget.ShouldDisconnect(c) || o.leaving.Swap(true) {
+		return
+	}
+	time.AfterFunc(disconnectDelay, func() {
+		if l.budget.ShouldDisconnect(c) {
+			_ = o.Conn.Close() // the client may have closed it
+		}
+		o.leaving.Store(false)
+	})
+}
+
+// HoldRequest counts the memory of an HTTP request to the given route until release is called. It
+// fails if the member is close to its memory limit, and the client has many such requests open.
+// Each kind of request is counted apart, so that a client's long polls do not block its writes.
+func (s *Server) HoldRequest(q *http.Request, route string) (release func(), err error) {
+	path, query := q.URL.Path, q.URL.RawQuery
+	if strings.HasPrefix(path, "/v3") { // the gateway is one route
+		route = path
+	}
+	if strings.Contains(query, "wait=") || strings.Contains(query, "index=") {
+		route += "?"
+	}
+	if strings.Contains(q.Header.Get("Accept"), "event-stream") {
+		route += " stream"
+	}
+	c := budget.Client{
+		User: access.From(q.Context()).User, Host: hostOf(q.RemoteAddr), Program: q.UserAgent(),
+		Route: q.Method + route, Conn: cmp.Or(path, "/"),
+		Vital: strings.HasSuffix(path, "/keepalive") || strings.HasSuffix(path, "/renew") ||
+			strings.HasPrefix(path, "/v1/session/renew/"),
+	}
+	tab := s.limits.others.Open(budget.NewAllowance(0), func() string { return budget.Unbounded }).For(c)
+	if tab.Take(requestCharge + len(path) + len(query)) {
+		return tab.Close, nil
+	}
+	if s.guard.metrics.refused.count(watch.ErrNoRoom) {
+		s.guard.logRefusedWatch(c.User, c.Host, watch.ErrNoRoom)
+	}
+	return nil, errNoRoomForRequest
+}

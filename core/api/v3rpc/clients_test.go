@@ -1,0 +1,81 @@
+package v3rpc
+
+import (
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"testing/synctest"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/watch"
+	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/protocol/relayed"
+)
+
+// serveWithoutMemory serves a member that has room only for clients with few streams.
+func serveWithoutMemory(t *testing.T) *authFixture {
+	n, b := newFakeNode(t, machine.Config{}), budget.New(testBudget)
+	b.LimitMemory(256<<20, func() int64 { return 197 << 20 })
+	own, s := serve(t, n, func(cfg *Config) { cfg.Budget = b })
+	return &authFixture{t, own, pb.NewAuthClient(own), pb.NewKVClient(own), n, s}
+}
+
+func TestAFullMemberRefusesOnlyTheClientThatHoldsTheMost(t *testing.T) {
+	for _, who := range []string{"anonymous", "root", "relayed"} {
+		t.Run(who, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a := serveWithoutMemory(t)
+				heavy := t.Context()
+				light := metadata.AppendToOutgoingContext(heavy, relayed.Key, relayed.Describe("b", "job"))
+				switch who {
+				case "root":
+					a.addUsers()
+					heavy, light = a.as("root"), a.as("light")
+				case "relayed":
+					heavy = metadata.AppendToOutgoingContext(heavy, relayed.Key, relayed.Describe("a", "leak"))
+				}
+				conn := a.dialAsClient()
+				if n, reason := watchUntilRefused(heavy, t, conn); n < 10 || reason != watch.ErrNoRoom.Error() {
+					t.Errorf("after %d watches the reason is %q", n, reason)
+				}
+				if n, err := watchers(light, conn, 10); n != 10 {
+					t.Errorf("another client has %d watchers: %v", n, err)
+				}
+				renewals, err := pb.NewLeaseClient(conn).LeaseKeepAlive(heavy)
+				if err != nil {
+					t.Fatal(err)
+				}
+				_ = renewals.Send(&pb.LeaseKeepAliveRequest{ID: 1}) // Recv reports the error
+				if _, err := renewals.Recv(); err != nil {
+					t.Errorf("a renewal beside the watches: %v", err)
+				}
+			})
+		})
+	}
+}
+
+func TestAFullMemberRefusesLongPollsButNotTheirClientsOtherRequests(t *testing.T) {
+	s := serveWithoutMemory(t).server
+	hold := func(target string) error {
+		q := httptest.NewRequestWithContext(t.Context(), http.MethodGet, target, nil)
+		release, err := s.HoldRequest(q, "/v2/keys")
+		if err == nil {
+			t.Cleanup(release)
+		}
+		return err
+	}
+	var err error
+	for range 100 {
+		err = hold("/v2/keys/a?wait=true")
+	}
+	if !errors.Is(err, watch.ErrNoRoom) {
+		t.Errorf("the last long poll: %v, want a refusal", err)
+	}
+	if err := hold("/v2/keys/a"); err != nil {
+		t.Errorf("a read beside the long polls: %v", err)
+	}
+}

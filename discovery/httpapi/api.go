@@ -54,6 +54,9 @@ type Config struct {
 	// Node is the node of a registration that names none. If it is empty, the node is derived from
 	// the host name in the request's headers, if any.
 	Node string
+	// IsLocalAddr, if set, reports whether an IP address or host name is one of Node's. Node is then
+	// the default only at such an address, or for a caller that has local roles or names its host.
+	IsLocalAddr func(addr string) bool
 	// HasLocalRoles, if set, reports whether the caller in ctx acts with the local roles of Node. The
 	// cluster verifies the node of such a caller.
 	HasLocalRoles func(ctx context.Context) bool

@@ -33,7 +33,7 @@ func buildOpenAPI(rs []route) []byte {
 		if _, registers := r.body.(Registration); registers {
 			params = append(params, object{
 				"name": "Muster-Host", "in": "header", "schema": param{}.schema(),
-				"description": "The caller's host name, from which a member derives the default node.",
+				"description": "The caller's host name, if the instance runs there. It selects the default node.",
 			})
 		}
 		if params != nil {

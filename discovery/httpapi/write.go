@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -88,13 +89,18 @@ func (a *API) register(w http.ResponseWriter, q *http.Request) error {
 	return nil
 }
 
-// fillNode gives an instance its default node, if it names none.
+// fillNode gives an instance its default node, if it names none. A script may register an instance
+// of another host, which the drain of the script's host must not cover.
 func (a *API) fillNode(q *http.Request, in *registry.Instance) {
 	if in.Node != "" {
 		return
 	}
 	verified := a.cfg.HasLocalRoles != nil && a.cfg.HasLocalRoles(q.Context())
-	in.Node = cmp.Or(a.cfg.Node, callersNode(q))
+	named := callersNode(q)
+	local := func(e registry.Endpoint) bool { return a.cfg.IsLocalAddr == nil || a.cfg.IsLocalAddr(e.Addr) }
+	if verified || named != "" || slices.ContainsFunc(in.Endpoints, local) {
+		in.Node = cmp.Or(a.cfg.Node, named)
+	}
 	in.NodeAssumed = in.Node != "" && !verified
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"strings"
 
 	"github.com/musterhq/muster/cmd/internal/agent/authcache"
@@ -42,6 +43,7 @@ func (p *httpPart) start(ctx context.Context, a *agent) error {
 		Source: services, Client: registryClient{a.callers.Client, a.client, services},
 		Naming: registry.Naming{Zone: a.cfg.zone}, Logger: a.log,
 		Permit: a.mayLookUp, Await: services.Await, MaxStale: a.cfg.maxStale, Node: a.cfg.node,
+		IsLocalAddr:   a.isLocalAddr,
 		HasLocalRoles: func(ctx context.Context) bool { return authcache.CallerOf(ctx).IsLocal() },
 
 		Hold: func(request context.Context, h presence.Holder) error { return a.relayPresence(ctx, request, h) },
@@ -60,6 +62,19 @@ func (p *httpPart) start(ctx context.Context, a *agent) error {
 		a.serveHTTP(ctx, endWatchingListener{l}, a.router)
 	}
 	return api.Mount(a.router.Mount)
+}
+
+// isLocalAddr reports whether an IP address or host name is this host's. It resolves no names, so a
+// name counts if its first label is that of the host name, or the node's name.
+func (a *agent) isLocalAddr(addr string) bool {
+	local := localAddresses(a.registrar)
+	if ip := net.ParseIP(addr); ip != nil {
+		return ip.IsLoopback() || local[ip.String()]
+	}
+	host, _ := os.Hostname() // empty on failure
+	host, _, _ = strings.Cut(host, ".")
+	label, _, _ := strings.Cut(addr, ".")
+	return local[addr] || strings.EqualFold(label, host) || strings.EqualFold(label, a.cfg.node)
 }
 
 // endWatchingListener records how each connection ends, which tells a program's death from a reset.

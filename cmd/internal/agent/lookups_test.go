@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -188,6 +189,35 @@ func TestReadersActAsTheirCallers(t *testing.T) {
 		f.wantCode("/v1/services/web", credentials, code)
 	}
 	f.wantReply("http-listen", `PUT /v1/services/db/instances/a {"endpoints":[{"addr":"10.0.0.8","port":1}]}`, 403, "", "Authorization", "Basic Z3Vlc3Q6Z3Vlc3QtMQ==")
+}
+
+func TestOnlyRegistrationsOnThisHostGetTheAgentsNode(t *testing.T) {
+	f := newFixture(t)
+	f.start(withHTTP)
+	host, err := os.Hostname()
+	f.ok(err)
+	for i, c := range []struct {
+		addr, header string
+		local        bool
+	}{
+		{"127.0.0.11", "", true},
+		{"::1", "", true},
+		{"localhost", "", true},
+		{host, "", true},
+		{"198.51.100.9", "", false},
+		{"db.example", "", false},
+		{"198.51.100.9", "behind-nat", true},
+	} {
+		ref := registry.Ref{NS: "default", Svc: "web", ID: fmt.Sprint("i", i)}
+		put := fmt.Sprintf(`PUT /v1/services/web/instances/%s {"endpoints":[{"addr":%q,"port":1}]}`, ref.ID, c.addr)
+		f.wantReply("http-listen", put, 200, "", "Muster-Host", c.header)
+
+		stored, _, err := registry.New(registry.Config{Store: f.root}).Get(f.ctx, ref)
+		f.ok(err)
+		if got := stored.Instance.Node; (got == f.agent.cfg.node) != c.local {
+			t.Errorf("%+v has the node %q; the agent's is %q", c, got, f.agent.cfg.node)
+		}
+	}
 }
 
 func TestUnreadableStoredRecordsAreReported(t *testing.T) {

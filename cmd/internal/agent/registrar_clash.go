@@ -158,16 +158,7 @@ func (d *clashDetector) remoteLeases(records []registry.Record) map[int64]string
 	if len(records) == 0 {
 		return nil
 	}
-	local := map[string]bool{d.registrar.Config().Node.Addr: true, "localhost": true}
-	for _, s := range d.registrar.Services() {
-		local[addressOf(&s.Instance)] = true
-	}
-	interfaces, _ := net.InterfaceAddrs() // on error, only the services' addresses count as local
-	for _, addr := range interfaces {
-		if network, ok := addr.(*net.IPNet); ok {
-			local[network.IP.String()] = true
-		}
-	}
+	local := localAddresses(d.registrar)
 	remote := map[int64]string{}
 	for _, r := range records {
 		remote[r.Lease] = max(remote[r.Lease], addressOf(&r.Instance))
@@ -178,6 +169,21 @@ func (d *clashDetector) remoteLeases(records []registry.Record) map[int64]string
 		}
 	}
 	return remote
+}
+
+// localAddresses returns the addresses of this host's interfaces, node and services.
+func localAddresses(r *registrar.Registrar) map[string]bool {
+	local := map[string]bool{r.Config().Node.Addr: true, "localhost": true}
+	for _, s := range r.Services() {
+		local[addressOf(&s.Instance)] = true
+	}
+	interfaces, _ := net.InterfaceAddrs() // on error, only the services' addresses count as local
+	for _, addr := range interfaces {
+		if network, ok := addr.(*net.IPNet); ok {
+			local[network.IP.String()] = true
+		}
+	}
+	return local
 }
 
 func addressOf(in *registry.Instance) string {

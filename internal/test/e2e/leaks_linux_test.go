@@ -80,8 +80,9 @@ func (l *leak) overHTTP(n int, method, path, body string) {
 		_, _ = fmt.Fprintf(conn, "%s %s HTTP/1.1\r\nHost: localhost\r\nAuthorization: %s\r\n"+
 			"Accept: text/event-stream\r\nContent-Length: %d\r\n\r\n%s",
 			method, fmt.Sprintf(path, i), l.token, len(body), body) // reading reports a failure
-		status, _ := bufio.NewReaderSize(conn, 64).ReadString('\n')
-		if !strings.Contains(status, " 200 ") {
+		// A refused event stream has status 200 too, but its connection ends.
+		r, err := http.ReadResponse(bufio.NewReaderSize(conn, 256), nil) //nolint:bodyclose // conn is closed
+		if err != nil || r.StatusCode != http.StatusOK || r.Close {
 			_ = conn.Close()
 			return false
 		}

@@ -704,7 +704,8 @@ export class Client {
    */
   async #backOff(refused, signal, stop) {
     if (refused) this.#refusedAt = now()
-    while ((await sleep(pause(), signal)) && refused && !stop?.() && now() - this.#refusedAt < ROOM_AFTER) {
+    while (await sleep(pause(), signal)) {
+      if (!refused || stop?.() || now() - this.#refusedAt >= ROOM_AFTER) return
       if (now() < this.#nextTurn) continue
       this.#nextTurn = now() + TURN_EVERY
       return

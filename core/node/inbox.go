@@ -171,7 +171,11 @@ func (b *inbox) take(busy bool, events []event) ([]*Batch, []event) {
 // applied queues a finished apply task for the loop and wakes the task's waiters. Both happen in
 // one critical section, because the loop must learn of a granted lease before the client can renew
 // it.
+//
+// It clears results. The applier reuses that slice, where a large reply would otherwise stay in
+// memory, outside the budget, until another task has as many results.
 func (b *inbox) applied(done *ApplyDone, results []machine.Result) {
+	defer clear(results)
 	defer b.signal()
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -114,8 +114,10 @@ func startStalledGRPC(t *testing.T, waits bool) stalledTarget {
 	if waits {
 		// The variable replaces the member's own limit, which leaves 64 of its 256 MiB for code and sockets.
 		m.Env = append(m.Env, "GOMEMLIMIT=192MiB")
+		m.Start(t)
+	} else {
+		startOnSmallHost(t, m, 2*17<<20+256<<20) // the limit below, for the 17 MiB of seedLargeCalls
 	}
-	m.Start(t)
 	root := loginGRPC(t, m.Client, "root")
 	for _, name := range []string{"heavy", "light"} {
 		root.must(t, "etcdserverpb.Auth/UserAdd", &pb.AuthUserAddRequest{Name: name, Password: "secret"})
@@ -128,7 +130,7 @@ func startStalledGRPC(t *testing.T, waits bool) stalledTarget {
 
 	var routes []stalledRoute
 	add := func(call largeCall) {
-		user := heavy
+		first, user := len(routes), heavy
 		if call.root {
 			user = root
 		}
@@ -139,6 +141,14 @@ func startStalledGRPC(t *testing.T, waits bool) stalledTarget {
 			routes = append(routes,
 				stalledRoute{name: name + " (socket not read)", stall: stallGRPC(m.Client, call.method, user.token, 1<<30, body, call.repeat == 0)},
 				stalledRoute{name: name + " (one connection)", stall: user.stallStream(call)})
+		}
+		if call.variant == "write and 12 ranges" {
+			// This reply has 12 * 5 MB. The 256 MiB cover only the 40 MiB of the budget:
+			// docs/operate/sizing.md adds three times the size of a reply over 20 MiB. Two suffice
+			// here: the reply being built, and the last one, whose pages are not yet returned.
+			for i := first; i < len(routes); i++ {
+				routes[i].extra = 2 * 12 * 5_000_000
+			}
 		}
 	}
 	for _, call := range largeCalls() {

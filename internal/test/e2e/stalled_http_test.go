@@ -73,7 +73,7 @@ func startStalledHTTP(t *testing.T) stalledTarget {
 	metrics := freePort(t)
 	m := newMember(t, "stalled", "--initial-root-password-file="+password, "--bcrypt-cost=4", "--unsafe-no-fsync",
 		"--log-level=debug", "--enable-pprof", "--listen-metrics-urls=http://"+metrics, "--auth-token-ttl=86400")
-	m.Start(t)
+	startOnSmallHost(t, m, 2*22<<20+256<<20) // the limit below, for the 22 MiB of seedLargeAnswers
 	t.Cleanup(http.DefaultClient.CloseIdleConnections)
 	root := loginHTTP(t, m, "root")
 	root.must(t, "POST /v3/auth/user/add", `{"name":"light","password":"secret"}`)

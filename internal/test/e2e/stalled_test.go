@@ -6,12 +6,15 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"path/filepath"
 	"regexp"
 	"runtime"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 // stalledClientsEnv names the environment variable that sets the number of clients. If it is set,
@@ -42,7 +45,8 @@ type stalledTarget struct {
 
 type stalledRoute struct {
 	name  string
-	quick bool // include the route in the short run
+	quick bool  // include the route in the short run
+	extra int64 // bytes by which this route may exceed the target's limit
 	// stall opens one client that makes no progress. It must not wait for an answer.
 	stall func(t *testing.T) io.Closer
 	// startCheck, if set, is called before the clients connect. The clients stall at least until
@@ -104,6 +108,35 @@ func TestStalledClientsLeaveMemoryBoundedAndOthersServed(t *testing.T) {
 	}
 }
 
+// startOnSmallHost starts a member that sees a host with the given bytes of memory. Nothing enforces
+// that size, so the test still measures what the member takes.
+//
+// The limits hold only for a member that knows them. With memory to spare, a member allows garbage
+// of twice its objects with pointers, once those reach 32 MiB. 1,000 clients with 100 watchers each
+// bring it to 165 MiB in use, 70 MiB of them with pointers, beside 42 MiB of code. It then takes
+// 165 + 2*70 + 42 = 347 MiB on a large host. The short run stays below those 32 MiB.
+func startOnSmallHost(t *testing.T, m *Member, memory int64) {
+	t.Helper()
+	if os.Getenv(stalledClientsEnv) == "" {
+		m.Start(t)
+		return
+	}
+	prereq.Namespaces(t)
+	meminfo := filepath.Join(t.TempDir(), "meminfo")
+	if err := os.WriteFile(meminfo, fmt.Appendf(nil, "MemTotal: %d kB\n", memory>>10), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	// Some routes store more than so small a member's default quota.
+	m.Args = append(m.Args, "--quota-backend-bytes=2147483648")
+	const script = `mount --bind "$0" /proc/meminfo && exec "$@"`
+	command := []string{"unshare", "-rm", "sh", "-c", script, meminfo, m.Program}
+	if err := m.Exec(append(command, m.CommandArgs()...)...); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(m.Process.Kill)
+	m.AwaitReady(t)
+}
+
 // runRoute connects stalled clients to one route. Meanwhile, it checks that the server still
 // answers another user's requests.
 func (target stalledTarget) runRoute(t *testing.T, route stalledRoute, clients int, times stallTimes) {
@@ -113,6 +146,12 @@ func (target stalledTarget) runRoute(t *testing.T, route stalledRoute, clients i
 	}
 	if target.idle != nil {
 		defer eventually(t, "the work for disconnected clients ends", target.idle)
+	}
+	if route.extra > 0 {
+		defer eventually(t, "the extra memory is returned", func() bool {
+			return statusBytes(t, target.pid, "VmRSS") < target.limit-route.extra-flatGrowth
+		})
+		target.limit += route.extra
 	}
 	before := peakResidentBytes(t, target.pid)
 	worked := func() bool { return true }

@@ -976,12 +976,17 @@ class _Registration:
 
     def close(self) -> None:
         began, ending = time.monotonic(), self.exiting or self.client._stopped_in
-        for other in _registrations.copy():  # nested blocks must not each wait for the delay
-            if other is self or (ending and (other.client, other.owner) == (self.client, self.owner)):
-                other.drain()
-        drained, spent = bool(self.out_since), time.monotonic() - began
+        siblings = [r for r in _registrations.copy() if (r.client, r.owner) == (self.client, self.owner)]
+        leaving, spent = [r for r in siblings if ending or r is self], 0.0
         try:
+            for other in leaving:  # nested blocks must not each wait for the delay
+                other.drain()
+            drained, spent = bool(self.out_since), time.monotonic() - began
             self.await_callers()
+        except KeyboardInterrupt:  # skips the wait of the outer blocks too
+            for other in leaving:
+                other.delay = 0
+            raise
         finally:  # also after a second Ctrl-C
             self.running.close()
             _registrations.discard(self)

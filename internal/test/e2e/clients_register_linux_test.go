@@ -237,7 +237,10 @@ with register("outer"), register("inner"):
 
 	d.Signal(t, syscall.SIGINT)
 	h.await("/v1/services/web/instances/outer", `"status":"DRAINING"`, true)
-	d.Signal(t, syscall.SIGKILL)
+
+	d.Signal(t, syscall.SIGINT) // skips both waits
+	h.await("/v1/services/web/instances/outer", "is not registered", true)
+	d.Wait(t, time.Minute)
 }
 
 func TestAScriptsRequestForAnotherHostGetsNoNode(t *testing.T) {

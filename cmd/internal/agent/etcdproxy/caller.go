@@ -101,6 +101,10 @@ func (p *Proxy) callerOf(ctx context.Context) (c caller) {
 // isAnonymous reports whether the client itself presented no token.
 func (c caller) isAnonymous() bool { return c.token == "" || c.local }
 
+// pacedAs returns the name under which c's refused watches are paced. It includes the connection,
+// because a member that refuses one client may still serve the other clients of the account.
+func (c caller) pacedAs(account string) string { return c.mark + " " + account }
+
 // outgoing returns a context for calling the cluster with the caller's credentials.
 func (c caller) outgoing(ctx context.Context) context.Context {
 	md := metadata.Pairs(c.metadata...)

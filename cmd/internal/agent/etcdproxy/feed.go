@@ -44,7 +44,7 @@ type watchHub struct {
 	open, watchers atomic.Int64
 	budget         *budget.Budget
 	waitlist       *grpcbudget.Waitlist
-	refusals       refusal.Pacer // by account
+	refusals       refusal.Pacer // by caller.pacedAs
 
 	// mu guards the maps below. It also guards some fields of the types feed, watcher and
 	// watchStream, whose comments say so.
@@ -90,6 +90,7 @@ type feed struct {
 	stop    context.CancelCauseFunc
 	resume  chan struct{} // wakes a paused reader
 	account string
+	pacedAs string // of the caller that opened the feed
 	// reserved is memory set aside for events that have not arrived yet: either events whose size a
 	// member has announced, or the first events of a feed that starts at a past revision.
 	reserved *budget.Hold
@@ -144,9 +145,9 @@ func (p *Proxy) openFeed(ctx, parent context.Context, c caller, t topic, start i
 		err = stream.RecvMsg(first)
 	}
 	if refusal.IsLimit(first.CancelReason) {
-		p.watches.refusals.Refused(account, first.CancelReason)
+		p.watches.refusals.Refused(c.pacedAs(account), first.CancelReason)
 	} else {
-		p.watches.refusals.MayHaveRoom(account)
+		p.watches.refusals.MayHaveRoom(c.pacedAs(account))
 	}
 	if err != nil || first.Canceled {
 		stop(nil)
@@ -155,6 +156,7 @@ func (p *Proxy) openFeed(ctx, parent context.Context, c caller, t topic, start i
 	f := &feed{
 		hub: &p.watches, topic: t, start: start, stream: stream, stop: stop, resume: make(chan struct{}, 1), base: start, header: first.Header,
 		watchers: map[*watcher]struct{}{}, waiting: map[*watcher]struct{}{}, account: account,
+		pacedAs: c.pacedAs(account),
 	}
 	if start == 0 {
 		f.base = f.storeRevision() + 1
@@ -186,7 +188,7 @@ func (p *Proxy) startFeed(f *feed, w *watcher) {
 	}
 	p.wg.Go(func() {
 		defer h.open.Add(-1)
-		defer h.refusals.MayHaveRoom(f.account)
+		defer h.refusals.MayHaveRoom(f.pacedAs)
 		err := f.read(p.local)
 		defer f.dropStream()
 		h.mu.Lock()

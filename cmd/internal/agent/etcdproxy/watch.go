@@ -145,7 +145,7 @@ func (s *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) erro
 func (s *watchStream) connect(ctx context.Context, w *watcher, start int64) (first *pb.WatchResponse, err error) {
 	if w.feed == nil { // a running watch may guard a lock, so only a member may refuse it
 		account := s.caller.call.account() //nolint:contextcheck // the stream's context names the client
-		if reason := s.watches.refusals.Try(ctx, account); reason != "" {
+		if reason := s.watches.refusals.Try(ctx, s.caller.pacedAs(account)); reason != "" {
 			return refusedWatch(reason), nil
 		}
 	}

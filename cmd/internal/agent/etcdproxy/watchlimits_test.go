@@ -39,16 +39,28 @@ func TestAClientThatRepeatsRefusedWatchesCostsTheMemberLittle(t *testing.T) {
 			t.Fatalf("got the reason %q, want the member's limit", reason)
 		}
 	}
-	asked := 0.0
-	for _, family := range must.Get(r.memberMetrics.Gather()) {
-		if family.GetName() == "muster_server_watches_refused_total" {
-			for _, m := range family.Metric {
-				asked += m.GetCounter().GetValue()
+	refusals := func() (n float64) {
+		for _, family := range must.Get(r.memberMetrics.Gather()) {
+			if family.GetName() == "muster_server_watches_refused_total" {
+				for _, m := range family.Metric {
+					n += m.GetCounter().GetValue()
+				}
 			}
 		}
+		return n
 	}
+	asked := refusals()
 	if most := 7 + 2*time.Since(began).Seconds(); asked < 1 || asked > most {
 		t.Errorf("the member has refused %v watches, want at most %.0f", asked, most)
+	}
+
+	// The refusal may concern only this client, so the member decides about each other client.
+	for range 5 {
+		before := refusals()
+		r.through = r.dial(r.addr)
+		if watch(filling) != "" && refusals() == before {
+			t.Fatal("the agent repeated the refusal to another client")
+		}
 	}
 
 	release()

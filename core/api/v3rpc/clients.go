@@ -20,8 +20,6 @@ import (
 // disconnectDelay lets a refused client read the refusal before its connection is closed.
 const disconnectDelay = time.Second
 
-var errNoRoomForRequest = fmt.Errorf("too many requests: %w", watch.ErrNoRoom)
-
 // clientOf identifies the client of a call that may not have been authenticated yet. It does not
 // block: a user whom this member does not know yet counts as anonymous.
 func (l *limits) clientOf(ctx context.Context, vital bool) budget.Client {
@@ -94,5 +92,5 @@ func (s *Server) HoldRequest(q *http.Request, route string) (release func(), err
 	if s.guard.metrics.refused.count(watch.ErrNoRoom) {
 		s.guard.logRefusedWatch(c.User, c.Host, watch.ErrNoRoom)
 	}
-	return nil, errNoRoomForRequest
+	return nil, waitError{watch.ErrNoRoom}
 }

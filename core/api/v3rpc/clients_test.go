@@ -8,7 +8,9 @@ import (
 	"testing/synctest"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/watch"
@@ -72,8 +74,9 @@ func TestAFullMemberRefusesLongPollsButNotTheirClientsOtherRequests(t *testing.T
 	for range 100 {
 		err = hold("/v2/keys/a?wait=true")
 	}
-	if !errors.Is(err, watch.ErrNoRoom) {
-		t.Errorf("the last long poll: %v, want a refusal", err)
+	// The JSON gateway derives its HTTP status from the code.
+	if !errors.Is(err, watch.ErrNoRoom) || status.Code(err) != codes.ResourceExhausted {
+		t.Errorf("the last long poll: %v with code %v, want a refusal", err, status.Code(err))
 	}
 	if err := hold("/v2/keys/a"); err != nil {
 		t.Errorf("a read beside the long polls: %v", err)

@@ -73,6 +73,8 @@ func (g *guard) logRefusedWatch(user, from string, err error) {
 // A waitError refuses a call that would wait for events. It holds the reason.
 type waitError struct{ error }
 
+func (e waitError) Unwrap() error { return e.error }
+
 func (e waitError) GRPCStatus() *status.Status {
 	return status.Newf(codes.ResourceExhausted, "%s: %v", rpctypes.ErrorDesc(rpctypes.ErrGRPCRequestTooManyRequests), e.error)
 }

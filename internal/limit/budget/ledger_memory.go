@@ -50,6 +50,7 @@ func (c Client) groups() (conn, program, fleet Client) {
 //
 //	over 88 MiB free   all
 //	over 64 MiB        programs with a small part of the total, and connections with few streams
+//	over 52 MiB        programs with a small part of the total on all hosts together
 //	over 40 MiB        programs with few streams
 //	less               the same, until they have taken another 4 MiB; 8 MiB if few on all hosts
 //
@@ -121,6 +122,8 @@ func (t *tally) rankLocked(c Client, n, free int64) (reserve, spare int64) {
 		return 40 * t.unit, 8 * t.unit
 	case t.clients[program]+n <= fewBytes, c.Vital && isLightConn:
 		return 40 * t.unit, 4 * t.unit
+	case t.clients[fleet]+n <= t.held/16:
+		return 52 * t.unit, 0
 	case isLightConn, t.clients[program]+n <= t.held/16:
 		return 64 * t.unit, 0
 	}

@@ -58,6 +58,18 @@ func TestALeakLeavesMemoryForOtherClients(t *testing.T) {
 	}
 }
 
+func TestALeakOverManyConnectionsLeavesMemoryForTheSidecarsOfAHost(t *testing.T) {
+	_, open := smallProcess(20 << 20)
+	for n := range 60_000 {
+		open(Client{Conn: strconv.Itoa(n / 12)})
+	}
+	for n := range 200 {
+		if _, ok := open(Client{Program: "muster", Conn: "sidecar " + strconv.Itoa(n/2)}); !ok {
+			t.Fatalf("stream %d of the sidecars was refused", n)
+		}
+	}
+}
+
 func TestAFullProcessServesFewStreamsAndShedsIdleConnections(t *testing.T) {
 	b, open := smallProcess(230 << 20)
 	admitted := 0

@@ -312,6 +312,15 @@ func (s *snapshot) collect(o *RangeOptions, rev int64, res *RangeResult) {
 			res.More = true
 			return past // at a past revision, the scan must go on to count all keys
 		}
+		// Every waiter of a lock reads its predecessor this way. Keep only the best record, so that
+		// a long queue is not copied and sorted for each of them.
+		if o.Limit == 1 && len(res.KVs) == 1 {
+			res.More = true
+			if o.precedes(r, res.KVs[0]) {
+				res.KVs[0] = r
+			}
+			return true
+		}
 		res.KVs = append(res.KVs, r)
 		return true
 	})
@@ -324,6 +333,34 @@ func (s *snapshot) collect(o *RangeOptions, rev int64, res *RangeResult) {
 			res.KVs, res.More = slices.Clone(res.KVs[:o.Limit]), true
 		}
 	}
+}
+
+// precedes reports whether r sorts before a record with a smaller key. It agrees with sortRecords.
+func (o *RangeOptions) precedes(r, smallerKey Record) bool {
+	order := 1
+	switch o.SortBy {
+	case SortKey:
+	case SortValue:
+		order = bytes.Compare(r.Value(), smallerKey.Value())
+	default:
+		order = cmp.Compare(sortNumber(r, o.SortBy), sortNumber(smallerKey, o.SortBy))
+	}
+	if o.Order == OrderDescend {
+		return order > 0
+	}
+	return order < 0
+}
+
+// sortNumber returns the field of r that SortVersion, SortCreate or SortMod selects.
+func sortNumber(r Record, by SortTarget) int64 {
+	create, mod, version, _ := r.revisions()
+	switch by {
+	case SortVersion:
+		return version
+	case SortCreate:
+		return create
+	}
+	return mod
 }
 
 // sortRecords sorts records that are in key order. Ties stay in key order, so that all members
@@ -349,15 +386,7 @@ func sortRecords(rs []Record, by SortTarget, descend bool) {
 	}
 	tmp := make([]ranked, len(rs))
 	for i, r := range rs {
-		create, mod, version, _ := r.revisions()
-		n := mod
-		switch by {
-		case SortVersion:
-			n = version
-		case SortCreate:
-			n = create
-		}
-		tmp[i] = ranked{n, r}
+		tmp[i] = ranked{sortNumber(r, by), r}
 	}
 	slices.SortStableFunc(tmp, func(a, b ranked) int { return sign * cmp.Compare(a.n, b.n) })
 	for i := range tmp {

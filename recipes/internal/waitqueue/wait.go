@@ -2,6 +2,7 @@ package waitqueue
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"github.com/musterhq/muster/internal/client/await"
@@ -13,14 +14,7 @@ import (
 // ahead, and repeats that until no key is ahead.
 func (p *Waiter) wait(ctx context.Context) error {
 	for checkHead := p.cfg.Strict; ; checkHead = false {
-		t := sdk.Txn{If: p.Guard(), Then: []sdk.Op{
-			sdk.OpGet(p.cfg.Prefix+p.cfg.WaitsFor, sdk.WithPrefix(), sdk.WithMaxCreateRev(p.Rev-1),
-				sdk.WithSort(sdk.SortByCreate, sdk.Descending), sdk.WithLimit(1)),
-		}}
-		if checkHead {
-			t.Then = append(t.Then, p.getHead())
-		}
-		r, err := p.Read(ctx, t)
+		r, err := p.readAhead(ctx, checkHead)
 		if err != nil {
 			return err
 		}
@@ -57,6 +51,33 @@ func (p *Waiter) wait(ctx context.Context) error {
 			}
 		}
 	}
+}
+
+// readAhead reads the key directly ahead of p's and, if withHead is set, the first key in the queue.
+// The transaction fails if p's key is gone.
+//
+// Values are omitted if possible, because every waiter would get a copy of the holder's. etcd omits
+// the leases with them, so a key that seems to have no lease is read again in full.
+func (p *Waiter) readAhead(ctx context.Context, withHead bool) (sdk.TxnResult, error) {
+	read := func(opts ...sdk.Option) (sdk.TxnResult, error) {
+		ops := []sdk.Op{p.getFirst(sdk.Descending, append(opts, sdk.WithMaxCreateRev(p.Rev-1))...)}
+		if withHead {
+			ops = append(ops, p.getHead(opts...))
+		}
+		return p.Read(ctx, sdk.Txn{If: p.Guard(), Then: ops})
+	}
+	if isMuster := p.cfg.Session.Client().History() != ""; isMuster {
+		r, err := read(sdk.WithKeysOnly())
+		if err != nil || !slices.ContainsFunc(r.Results, lacksLease) {
+			return r, err
+		}
+	}
+	return read()
+}
+
+func lacksLease(r sdk.OpResult) bool {
+	kv, found := r.Get.First()
+	return found && kv.Lease == 0
 }
 
 func (p *Waiter) reportForeign(key string) {

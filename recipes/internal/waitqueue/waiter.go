@@ -284,10 +284,16 @@ func (p *Waiter) creation(when []sdk.Cmp) sdk.Txn {
 	// if no other key exists. A sorted read would visit every key that the queue has had since the
 	// last compaction.
 	count := sdk.OpGet(p.cfg.Prefix+p.cfg.WaitsFor, sdk.WithPrefix(), sdk.WithLimit(1), sdk.WithKeysOnly())
+	// A member reserves memory for the larger branch, and the head's value may be large. Only a
+	// conditional creation needs the head's lease, which etcd omits along with the value.
+	head := p.getHead(sdk.WithKeysOnly())
+	if len(when) > 0 {
+		head = p.getHead()
+	}
 	t := sdk.Txn{
 		If:   when,
 		Then: []sdk.Op{sdk.OpPut(p.Key, p.cfg.Value, sdk.WithLease(p.cfg.Session.Lease())), count},
-		Else: []sdk.Op{p.getHead()},
+		Else: []sdk.Op{head},
 	}
 	for _, key := range own {
 		t.If = append(t.If, sdk.CmpCreate(key, "=", 0))
@@ -329,8 +335,12 @@ func (p *Waiter) create(ctx context.Context, when ...sdk.Cmp) error {
 }
 
 // getHead returns an operation that reads the oldest of the keys that p waits for.
-func (p *Waiter) getHead() sdk.Op {
-	return sdk.OpGet(p.cfg.Prefix+p.cfg.WaitsFor, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending), sdk.WithLimit(1))
+func (p *Waiter) getHead(opts ...sdk.Option) sdk.Op { return p.getFirst(sdk.Ascending, opts...) }
+
+// getFirst returns an operation that sorts the keys that p waits for by age, and reads the first.
+func (p *Waiter) getFirst(order sdk.SortOrder, opts ...sdk.Option) sdk.Op {
+	first := []sdk.Option{sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, order), sdk.WithLimit(1)}
+	return sdk.OpGet(p.cfg.Prefix+p.cfg.WaitsFor, append(first, opts...)...)
 }
 
 // repeat calls the given idempotent function and retries it after transient errors. If

@@ -70,6 +70,7 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 		t.Fatal(err)
 	}
 	program.HideProfiles()
+	program.UndoNohup()
 	tested := 0
 	for _, page := range append(glob(t, "*/*.md"), glob(t, "../README*.md")...) {
 		steps := readSteps(t, page)

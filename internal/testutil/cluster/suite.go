@@ -48,6 +48,7 @@ func (s Suite) run() (code int, err error) {
 		return 0, err
 	}
 	program.HideProfiles()
+	program.UndoNohup()
 	code = s.M.Run()
 	if left := children(); len(left) > 0 {
 		return 0, fmt.Errorf("the tests left processes behind: %v", left)

@@ -16,6 +16,7 @@ import (
 
 func TestMain(m *testing.M) {
 	program.HideProfiles()
+	program.UndoNohup()
 	goleak.VerifyTestMain(m)
 }
 

@@ -3,7 +3,6 @@ package ctl
 import (
 	"fmt"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -199,11 +198,6 @@ func (r jobRig) awaitNamesake(pid, parent int) (namesake int) {
 }
 
 func testReloadAndHangUp(r jobRig) {
-	// Under nohup, ctl would otherwise inherit that SIGHUP is ignored.
-	caught := make(chan os.Signal, 1)
-	signal.Notify(caught, syscall.SIGHUP)
-	defer signal.Stop(caught)
-
 	const daemon = `trap 'echo reloaded' HUP; echo $$ ready; while sleep 0.05; do :; done`
 	cmd, leader, keyboard := r.onTerminal("elect reload a", daemon, nil)
 	pid := printedPID(leader)

@@ -47,6 +47,7 @@ func TestMain(m *testing.M) {
 		os.Exit(1)
 	}
 	testprogram.HideProfiles()
+	testprogram.UndoNohup()
 	os.Exit(m.Run())
 }
 

@@ -81,9 +81,7 @@ func (s *Server) HoldRequest(q *http.Request, route string) (release func(), err
 	}
 	c := budget.Client{
 		User: access.From(q.Context()).User, Host: hostOf(q.RemoteAddr), Program: q.UserAgent(),
-		Route: q.Method + route, Conn: cmp.Or(path, "/"),
-		Vital: strings.HasSuffix(path, "/keepalive") || strings.HasSuffix(path, "/renew") ||
-			strings.HasPrefix(path, "/v1/session/renew/"),
+		Route: q.Method + route, Conn: cmp.Or(path, "/"), Vital: isVital(path),
 	}
 	tab := s.limits.others.Open(budget.NewAllowance(0), func() string { return budget.Unbounded }).For(c)
 	if tab.Take(requestCharge + len(path) + len(query)) {
@@ -93,4 +91,15 @@ func (s *Server) HoldRequest(q *http.Request, route string) (release func(), err
 		s.guard.logRefusedWatch(c.User, c.Host, watch.ErrNoRoom)
 	}
 	return nil, waitError{watch.ErrNoRoom}
+}
+
+// isVital reports whether a request for the given path renews a lease or monitors the member. A
+// refused health check would get the member restarted, which moves its overload to the others.
+func isVital(path string) bool {
+	switch first, _, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/"); first {
+	case "health", "livez", "readyz", "metrics":
+		return true
+	}
+	return strings.HasSuffix(path, "/keepalive") || strings.HasSuffix(path, "/renew") ||
+		strings.HasPrefix(path, "/v1/session/renew/")
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"strconv"
 	"testing"
 	"testing/synctest"
 
@@ -80,5 +81,28 @@ func TestAFullMemberRefusesLongPollsButNotTheirClientsOtherRequests(t *testing.T
 	}
 	if err := hold("/v2/keys/a"); err != nil {
 		t.Errorf("a read beside the long polls: %v", err)
+	}
+}
+
+func TestAMemberFullOfSmallProgramsServesHealthChecksAndRenewals(t *testing.T) {
+	s := serveWithoutMemory(t).server
+	hold := func(program, path string) error {
+		q := httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil)
+		q.Header.Set("User-Agent", program)
+		release, err := s.HoldRequest(q, path)
+		if err == nil {
+			t.Cleanup(release)
+		}
+		return err
+	}
+	for n := 0; hold(strconv.Itoa(n), "/v3/watch") == nil; n++ {
+		if n > 10_000 {
+			t.Fatal("no program was refused")
+		}
+	}
+	for _, path := range []string{"/health", "/livez", "/readyz/data_corruption", "/metrics", "/v3/lease/keepalive"} {
+		if err := hold("probe", path); err != nil {
+			t.Errorf("%s: %v", path, err)
+		}
 	}
 }

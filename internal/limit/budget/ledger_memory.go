@@ -27,8 +27,8 @@ type Client struct {
 	Program    string // the user agent
 	Route      string // the kind of HTTP request, or the relay in between
 	Conn       string // the remote address or, for HTTP, the resource
-	// Vital marks streams that keep leases alive. They are counted apart from the client's other
-	// streams, and refused later.
+	// Vital marks streams that keep leases alive, and health checks. They are counted apart from the
+	// client's other streams, and refused later.
 	Vital bool
 	// Prepaid is how many of a Tab's bytes were charged with the request that caused it.
 	Prepaid int64
@@ -52,7 +52,8 @@ func (c Client) groups() (conn, program, fleet Client) {
 //	over 64 MiB        programs with a small part of the total, and connections with few streams
 //	over 52 MiB        programs with a small part of the total on all hosts together
 //	over 40 MiB        programs with few streams
-//	less               the same, until they have taken another 4 MiB; 8 MiB if few on all hosts
+//	less               the same, until they have taken another 4 MiB; 8 MiB if few on all hosts,
+//	                   and 10 MiB if also vital
 //
 // Live memory lags a burst by one collection. The tally therefore takes from each collection only
 // the memory outside Tabs, and adds what the Tabs hold now.
@@ -118,6 +119,8 @@ func (t *tally) rankLocked(c Client, n, free int64) (reserve, spare int64) {
 	// Connections get less as memory shrinks, so that those of one program leave some for others.
 	isLightConn := t.clients[conn]+n <= max(fewestBytes, (free-64*t.unit)/64)
 	switch {
+	case c.Vital && t.clients[fleet]+n <= fewBytes:
+		return 40 * t.unit, 10 * t.unit
 	case t.clients[fleet]+n <= fewBytes:
 		return 40 * t.unit, 8 * t.unit
 	case t.clients[program]+n <= fewBytes, c.Vital && isLightConn:

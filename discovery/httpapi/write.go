@@ -116,8 +116,8 @@ func explainCheck(err error) error {
 	if !strings.Contains(strings.ToLower(err.Error()), `field "check`) {
 		return err
 	}
-	return httpx.Errorf(http.StatusBadRequest, "this route runs no checks: register at an agent's "+
-		"/v1/agent/services/ID, or run the check in the program and report its result to the instance's /health")
+	return httpx.Errorf(http.StatusBadRequest, "%v; this route runs no checks: register at an agent's "+
+		"/v1/agent/services/ID, or run the check in the program and report its result to the instance's /health", err)
 }
 
 // failWithoutLease handles a registration when the store is too full to grant a lease. If the

@@ -81,7 +81,7 @@ func (l *leak) overHTTP(n int, method, path, body string) {
 			"Accept: text/event-stream\r\nContent-Length: %d\r\n\r\n%s",
 			method, fmt.Sprintf(path, i), l.token, len(body), body) // reading reports a failure
 		// A refused event stream has status 200 too, but its connection ends.
-		r, err := http.ReadResponse(bufio.NewReaderSize(conn, 256), nil) //nolint:bodyclose // conn is closed
+		r, err := http.ReadResponse(bufio.NewReaderSize(conn, 256), nil)
 		if err != nil || r.StatusCode != http.StatusOK || r.Close {
 			_ = conn.Close()
 			return false

@@ -103,6 +103,10 @@ var (
 	errRetiredCA    = errors.New("its certificate is from a retired CA")
 )
 
+// replyGrace lets an identity that has revoked itself read the reply. Its further calls are refused
+// meanwhile.
+const replyGrace = 500 * time.Millisecond
+
 // sweep closes the connections that the current users and the given CAs do not accept. If roots is
 // nil, it does not check the CAs.
 func (a *tlsClients) sweep(roots []*x509.Certificate) {
@@ -123,6 +127,9 @@ func (a *tlsClients) sweep(roots []*x509.Certificate) {
 		}
 	}
 	a.mu.Unlock()
+	if len(closing[errRevoked]) > 0 {
+		time.Sleep(replyGrace)
+	}
 	for reason, conns := range closing {
 		for _, c := range conns {
 			c.raw.Close()

@@ -236,6 +236,7 @@ func TestAFailingStoredValueIsReportedAndAnOfferRepairsIt(t *testing.T) {
 			r.Fatalf("the refused first file was not removed: %v", err)
 		}
 		r.publish("a", "new")("")
+		r.expect("new", "current")
 
 		r.put("a", "harmful")
 		r.expect("new", "failed: the new output was rejected")

@@ -47,6 +47,7 @@ func TestWaitForAnEndpointIsLoggedOnce(t *testing.T) {
 				time.Sleep(c.idle)
 			}
 			client.Close()
+			synctest.Wait()
 
 			if got := log.String(); !strings.Contains(got, c.want) || strings.Count(got, "\n") != min(len(c.want), 1) {
 				t.Errorf("%s: logged %q, want %q", c.name, got, c.want)
@@ -85,6 +86,7 @@ func TestWaitForAQuorumIsLoggedUntilTheLeaderAnswers(t *testing.T) {
 			if _, err := client.Get(t.Context(), "k", WithSerializable()); err != nil {
 				t.Fatal(err)
 			}
+			synctest.Wait() // a timer's goroutine writes the warning
 			if got := log.String(); !strings.Contains(got, want) || strings.Contains(got, "cluster answers") {
 				t.Errorf("logged %q, want only a warning with %q", got, want)
 			}

@@ -27,9 +27,9 @@ bench-incidents: build ## Count the requests lost in incidents, beside Consul; n
 	  -incidents='$(ONLY)' -consul=$(CONSUL) $(SYSTEMS:%=-systems=%) $(RUNS:%=-runs=%) $(CHAOS_SEED) $(ARGS)
 
 bench-recipes: PARTS = queue,shared,agent,topic,lock,replay,worker
-bench-recipes: build ## Measure queues, topics and locks, then run bench-jetstream; takes nine minutes (PARTS=queue,agent runs only those)
+bench-recipes: build $(ETCD) ## Measure queues, topics and locks, then run bench-jetstream; takes eleven minutes (PARTS=lock runs only that; ARGS=--help)
 	$(GO) test -c -o $(BIN)/bench-etcd-recipes ./cmd/internal/bench/etcdrecipes
-	$(BIN)/muster bench recipes --parts $(PARTS) --etcd-recipes $(BIN)/bench-etcd-recipes $(ARGS)
+	$(BIN)/muster bench recipes --parts $(PARTS) --etcd $(ETCD) --etcd-recipes $(BIN)/bench-etcd-recipes $(ARGS)
 	$(if $(filter file,$(origin PARTS)),$(MAKE) bench-jetstream ARGS=)
 
 JETSTREAM := cmd/internal/bench/jetstream

@@ -20,7 +20,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/load/process"
@@ -251,15 +250,10 @@ func (c *comparison) runPart(ctx context.Context, kind string, round int, part s
 			return err
 		}
 	}
-	starts, starting := errgroup.WithContext(ctx)
 	for _, s := range members {
 		defer func() { err = errors.Join(err, s.remove()) }()
-		starts.Go(func() error {
-			_, err := s.start(starting)
-			return err
-		})
 	}
-	if err := starts.Wait(); err != nil {
+	if err := startAll(ctx, members); err != nil {
 		return err
 	}
 	return parts[part](ctx, &run{comparison: c, serverProcess: members[0], members: members, round: round})

@@ -2,11 +2,9 @@ package bench
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -34,9 +32,9 @@ const (
 // recipesTable implements `bench recipes`, which starts a member and measures the recipes against
 // their goals.
 type recipesTable struct {
-	duration    time.Duration
-	parts       []string
-	etcdProgram string
+	duration time.Duration
+	parts    []string
+	locks    lockComparison
 
 	out     io.Writer
 	member  *serverProcess
@@ -54,16 +52,19 @@ func recipesCommand() *cobra.Command {
 
 Queues have 10 producers and are consumed with queue.Work. Their baseline is plain puts by 60 goroutines. In the part "queue", each
 producer and baseline goroutine has its own client, and the workers share 50 clients. In "shared", all use one client. "agent" is
-like "queue", but all clients connect through an agent. The lock is compared with etcd's concurrency package by the program given in
---etcd-recipes, which 'make bench-recipes' builds.
+like "queue", but all clients connect through an agent.
+
+"lock" compares lock.Do and a mutex with etcd's concurrency package on etcd, in clusters of its own. It needs the two
+programs that 'make bench-recipes' builds. --calls, --members and --contenders select its rows.
 
 "replay" requeues 10,000 dead letters. "worker" takes ready items one at a time, over HTTP and with a new Go worker for
 each, from queues with and without 10,000 delayed items.
 
 "Txn calls" counts the clients' calls, including those that write nothing. "Revisions" counts all writes, including the transactions
 in which the member batches the requests of a busy queue.`,
-		Example: "  muster bench recipes --parts queue,topic --duration 5s",
-		Args:    cobra.NoArgs,
+		Example: `  muster bench recipes --parts queue,topic --duration 5s
+  make bench-recipes PARTS=lock ARGS='--calls do --members 3 --contenders 50 --profiles /tmp/profiles'`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx, stop := interruptible(cmd)
 			defer stop()
@@ -73,9 +74,10 @@ in which the member batches the requests of a busy queue.`,
 	}
 	f := cmd.Flags()
 	f.DurationVar(&t.duration, "duration", 3*time.Second, "how long to run each benchmark")
-	f.StringSliceVar(&t.parts, "parts", []string{"queue", "shared", "topic", "lock"},
-		"parts to run; there are also agent, replay and worker")
-	f.StringVar(&t.etcdProgram, "etcd-recipes", "", "program that compares the lock with etcd's lock (default: skip that comparison)")
+	f.StringSliceVar(&t.parts, "parts", []string{"queue", "shared", "topic"},
+		"parts to run; there are also agent, lock, replay and worker")
+	f.StringVar(&t.locks.program, "etcd-recipes", "", "lock: path of the program that generates the load")
+	t.locks.addFlags(f)
 	return cmd
 }
 
@@ -85,13 +87,17 @@ func (t *recipesTable) run(ctx context.Context) error {
 		"shared": func(ctx context.Context) error { return t.queues(ctx, "one client", t.clients[:1]) },
 		"agent":  t.behindAgent,
 		"topic":  t.topic,
-		"lock":   t.lock,
 		"worker": t.workers,
 		"replay": t.replay,
 	}
+	withLocks := slices.Contains(t.parts, "lock")
+	t.parts = slices.DeleteFunc(t.parts, func(name string) bool { return name == "lock" })
 	if t.duration <= 0 || slices.ContainsFunc(t.parts, func(name string) bool { return parts[name] == nil }) {
 		return usagef("--duration must be positive, and --parts must be among " +
 			"queue, shared, agent, topic, lock, replay and worker")
+	}
+	if err := t.locks.validate(); withLocks && err != nil {
+		return err
 	}
 	self, err := os.Executable()
 	if err != nil {
@@ -102,6 +108,20 @@ func (t *recipesTable) run(ctx context.Context) error {
 		return err
 	}
 	defer os.RemoveAll(dir) //nolint:errcheck // a temporary directory
+	if len(t.parts) > 0 {
+		err = t.runOnMember(ctx, parts, self, filepath.Join(dir, "member"))
+	}
+	if err != nil || !withLocks {
+		return err
+	}
+	t.locks.duration = t.duration
+	return t.locks.run(ctx, t.out, self, dir)
+}
+
+// runOnMember runs the parts that share one member.
+func (t *recipesTable) runOnMember(
+	ctx context.Context, parts map[string]func(context.Context) error, self, dir string,
+) (err error) {
 	if t.member, err = newServer(kindMuster, self, dir, -1); err != nil {
 		return err
 	}
@@ -327,24 +347,5 @@ func (t *recipesTable) topic(ctx context.Context) error {
 		// therefore counts all transactions, including read-only and failed ones.
 		t.print("topic, 50 publishers, separate clients", r, fmt.Sprintf("%.2f Txn calls per message", r.txns), "≤ 2")
 	}
-	return err
-}
-
-func (t *recipesTable) lock(ctx context.Context) error {
-	if t.etcdProgram == "" {
-		return nil
-	}
-	cmd := exec.CommandContext(ctx, t.etcdProgram, "-locks", "-endpoints", t.member.addr, "-duration", (2 * t.duration).String())
-	cmd.Stderr = os.Stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return fmt.Errorf("%s: %w", t.etcdProgram, err)
-	}
-	var median struct{ Ours, Theirs time.Duration }
-	if err := json.Unmarshal(out, &median); err != nil {
-		return fmt.Errorf("%s printed %q: %w", t.etcdProgram, out, err)
-	}
-	_, err = fmt.Fprintf(t.out, tableRow, "uncontended lock and unlock", fmt.Sprintf("%.0f", 1/median.Ours.Seconds()), "", "", "", "",
-		fmt.Sprintf("%.2f × etcd's latency", float64(median.Ours)/float64(median.Theirs)), "≤ 1.1")
 	return err
 }

@@ -30,6 +30,16 @@ func (s *scraper) close() { s.client.CloseIdleConnections() }
 
 // read returns the metrics whose names start with one of prefixes.
 func (s *scraper) read(ctx context.Context, prefixes ...string) (scrape, error) {
+	body, err := s.get(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer body.Close()
+	return parseMetrics(body, prefixes)
+}
+
+// get returns the body of the scraper's URL.
+func (s *scraper) get(ctx context.Context) (io.ReadCloser, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, s.url, nil)
 	if err != nil {
 		return nil, err
@@ -38,11 +48,11 @@ func (s *scraper) read(ctx context.Context, prefixes ...string) (scrape, error) 
 	if err != nil {
 		return nil, err
 	}
-	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
+		resp.Body.Close()
 		return nil, fmt.Errorf("%s answered %s", s.url, resp.Status)
 	}
-	return parseMetrics(resp.Body, prefixes)
+	return resp.Body, nil
 }
 
 // parseMetrics parses the Prometheus text format.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/musterhq/muster/internal/base/freeport"
 	"github.com/musterhq/muster/internal/load/h2load"
@@ -150,6 +151,25 @@ func (s *serverProcess) start(ctx context.Context) (time.Duration, error) {
 		}
 		return 0, fmt.Errorf("%s did not become ready: %w", s.kind, err)
 	}
+}
+
+// startAll starts the members of a cluster together, because none is ready without a quorum.
+func startAll(ctx context.Context, members []*serverProcess) error {
+	starts, ctx := errgroup.WithContext(ctx)
+	for _, s := range members {
+		starts.Go(func() error {
+			_, err := s.start(ctx)
+			return err
+		})
+	}
+	return starts.Wait()
+}
+
+// metrics returns the server's metrics whose names start with one of prefixes.
+func (s *serverProcess) metrics(ctx context.Context, prefixes ...string) (scrape, error) {
+	scraper := newScraper(s.addr)
+	defer scraper.close()
+	return scraper.read(ctx, prefixes...)
 }
 
 // probe checks once whether the server is ready.

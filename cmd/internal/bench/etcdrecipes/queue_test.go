@@ -38,19 +38,21 @@ func TestMain(m *testing.M) {
 	flag.Int64Var(&l.total, "total", 2000, "number of items; 0 means run for -duration")
 	flag.DurationVar(&l.duration, "duration", 0, "how long to run; 0 means until -total is reached")
 	flag.IntVar(&l.size, "val-size", 256, "item size in bytes")
-	locks := flag.Bool("locks", false, "compare locks instead of running the queue")
+	var locks lockLoad
+	flag.StringVar(&locks.call, "lock", "", "take a lock with this call, do or mutex, instead of running the queue")
+	flag.StringVar(&locks.library, "library", "etcd", "whose lock to take: etcd or muster")
+	flag.IntVar(&locks.contenders, "contenders", 1, "number of contenders for the lock")
+	flag.StringVar(&locks.profile, "cpuprofile", "", "file for a CPU profile of the contenders")
 	flag.Parse()
 	if l.endpoints == "" {
 		os.Exit(m.Run())
 	}
-	var r any
+	var r result
 	var err error
-	if *locks {
-		r, err = compareLocks(context.Background(), l.endpoints, l.duration)
-	} else {
-		r, err = l.run()
-	}
-	if err == nil {
+	if locks.call != "" {
+		locks.endpoints = strings.Split(l.endpoints, ",")
+		err = locks.run(context.Background(), os.Stdin, os.Stdout)
+	} else if r, err = l.run(); err == nil {
 		err = json.NewEncoder(os.Stdout).Encode(r)
 	}
 	if err != nil {

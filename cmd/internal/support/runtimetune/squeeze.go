@@ -10,6 +10,9 @@ const (
 	// outsideMemory is set aside for what the runtime does not count: the program's code and the
 	// kernel's memory for sockets.
 	outsideMemory = 64 << 20
+	// borrowedMemory is the part of outsideMemory that garbage may take. About 40 MiB of code are
+	// resident, and the runtime overshoots its limit by a few MiB.
+	borrowedMemory = 16 << 20
 	// squeezedMemory is the lowest memory limit that this package sets. A member needs 256 MiB in
 	// addition to its data.
 	squeezedMemory = 256<<20 - outsideMemory
@@ -64,7 +67,7 @@ func (h *heap) ceiling(live, other int64) int64 {
 // leastHeadroom returns the garbage that any limit allows. A member that is nearly full borrows from
 // outsideMemory, and then collects more often.
 func (h *heap) leastHeadroom(live, other int64) int64 {
-	return min(max(h.memory+outsideMemory/2-other-live, 8<<20), 32<<20)
+	return min(max(h.memory+borrowedMemory-other-live, 8<<20), 32<<20)
 }
 
 // memoryLimit returns the soft memory limit for a live heap of the given size. The limit is always

@@ -86,18 +86,20 @@ func TestTheSmallestMemberHasNoMemoryToSpareForGarbage(t *testing.T) {
 	}
 }
 
-func TestANearlyFullMemberKeepsItsGarbageWithinItsMemory(t *testing.T) {
-	const memory, live, other = 256 << 20, 80 << 20, 125 << 20
+func TestANearlyFullMemberKeepsItsGarbageAndCodeWithinItsMemory(t *testing.T) {
+	const memory, code, live = 256 << 20, 40 << 20, 80 << 20
 	h := &heap{memory: memory - outsideMemory}
-	if limit := h.memoryLimit(live, other); limit > memory-outsideMemory/2 {
-		t.Errorf("the limit is %d MiB", limit>>20)
+	for other := int64(80 << 20); other <= 125<<20; other += 5 << 20 {
+		if limit := min(h.ceiling(live, other), h.memoryLimit(live, other)); limit+code > memory {
+			t.Errorf("with %d MiB in use, the limit is %d MiB", (live+other)>>20, limit>>20)
+		}
 	}
 }
 
 func TestGarbageBesideALargeStoreStaysWithinTheMemory(t *testing.T) {
 	const other = 20 // MiB
 	h := &heap{memory: 512<<20 - outsideMemory}
-	for live, want := range map[int64]int64{200: 448, 420: 472, 470: 498, 600: math.MaxInt64 >> 20} {
+	for live, want := range map[int64]int64{200: 448, 420: 464, 470: 498, 600: math.MaxInt64 >> 20} {
 		if got := h.ceiling(live<<20, other<<20) >> 20; got != want {
 			t.Errorf("with %d MiB in use, the limit is %d MiB; want %d", live, got, want)
 		}

@@ -213,19 +213,21 @@ func (a *stalledAgent) addHTTPRoutes(t *testing.T) {
 		}
 	}
 	subscribe := stallHTTP(a.http, "GET", "/v1/topics/live", a.header(a.http, "Accept", "text/event-stream"), "")
-	a.add("http subscribers of new messages", false, withWrites(subscribe, func() { a.root.must(t, "POST /v1/topics/live", strings.Repeat("x", 500_000)) }))
+	a.add("http subscribers of new messages", false, withWrites(subscribe, func(t *testing.T) {
+		a.root.must(t, "POST /v1/topics/live", strings.Repeat("x", 500_000))
+	}))
 }
 
 // withWrites wraps stall so that it calls write after every 250 clients.
-func withWrites(stall func(*testing.T) io.Closer, write func()) func(*testing.T) io.Closer {
+func withWrites(stall func(*testing.T) io.Closer, write func(*testing.T)) func(*testing.T) io.Closer {
 	clients := 0
 	return func(t *testing.T) io.Closer {
 		client := stall(t)
 		if clients++; clients%250 == 0 {
 			// sleep, because a stalled client cannot report that its request has arrived
 			time.Sleep(500 * time.Millisecond)
-			write()
-			write()
+			write(t)
+			write(t)
 		}
 		return client
 	}
@@ -262,11 +264,11 @@ func (a *stalledAgent) addConsulRoutes(t *testing.T) {
 			return get(target + "index=" + r.Header.Get("X-Consul-Index"))(t)
 		}
 	}
-	a.add("consul woken KV queries", false, withWrites(blocking("/v1/kv/big/0?"), func() {
+	a.add("consul woken KV queries", false, withWrites(blocking("/v1/kv/big/0?"), func(t *testing.T) {
 		a.root.must(t, "POST /v3/kv/put", `{"key":"YmlnLzA=","value":"`+strings.Repeat("A", 600_000)+`"}`)
 	}))
 	changes := 0
-	a.add("consul woken health queries", false, withWrites(blocking("/v1/health/service/big?"), func() {
+	a.add("consul woken health queries", false, withWrites(blocking("/v1/health/service/big?"), func(t *testing.T) {
 		changes++
 		a.root.must(t, fmt.Sprint("PUT /v1/services/big/instances/new", changes), `{"ttl":86400,"endpoints":[{"addr":"127.0.0.1","port":1}]}`)
 	}))
@@ -277,7 +279,7 @@ func (a *stalledAgent) addGRPCRoutes(t *testing.T) {
 		return stallGRPC(a.etcd, call.method, a.heavy.token, window, bytes.Repeat(grpcMessage(t, call.request), 1+call.repeat), call.repeat == 0)
 	}
 	fromCopy := &pb.RangeRequest{Key: []byte("/big/"), RangeEnd: []byte("/big0"), Serializable: true}
-	a.add("etcd distinct watches of new events", false, withWrites(a.stallDistinctWatches(), func() {
+	a.add("etcd distinct watches of new events", false, withWrites(a.stallDistinctWatches(), func(t *testing.T) {
 		a.root.must(t, "POST /v3/kv/put", `{"key":"L2xpdmUv","value":"`+strings.Repeat("A", 600_000)+`"}`)
 	}))
 	for _, call := range append(largeCalls(), largeCall{method: "etcdserverpb.KV/Range", variant: "copy", request: fromCopy}) {

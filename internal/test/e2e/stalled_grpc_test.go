@@ -103,21 +103,14 @@ func followRequest(ns, name string) proto.Message {
 	return wrapperspb.Bytes(r.Encode()[0])
 }
 
-// startStalledGRPC starts a member for the routes with many waiting calls, or for all others. Waiting
-// calls may take a third of a member's memory, so their member is told how much it has.
+// startStalledGRPC starts a member for the routes with many waiting calls, or for all others.
 func startStalledGRPC(t *testing.T, waits bool) stalledTarget {
 	password := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(password, []byte("secret"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	m := newMember(t, "stalled", "--initial-root-password-file="+password, "--bcrypt-cost=4", "--unsafe-no-fsync", "--auth-token-ttl=86400")
-	if waits {
-		// The variable replaces the member's own limit, which leaves 64 of its 256 MiB for code and sockets.
-		m.Env = append(m.Env, "GOMEMLIMIT=192MiB")
-		m.Start(t)
-	} else {
-		startOnSmallHost(t, m, 2*17<<20+256<<20) // the limit below, for the 17 MiB of seedLargeCalls
-	}
+	startOnSmallHost(t, m, 2*17<<20+256<<20) // the limit below, for the 17 MiB of seedLargeCalls
 	root := loginGRPC(t, m.Client, "root")
 	for _, name := range []string{"heavy", "light"} {
 		root.must(t, "etcdserverpb.Auth/UserAdd", &pb.AuthUserAddRequest{Name: name, Password: "secret"})

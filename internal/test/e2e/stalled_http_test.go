@@ -153,7 +153,7 @@ func stalledHTTPRoutes(t *testing.T, m *Member, user httpUser) (routes []stalled
 	// them at once.
 	value, events := strings.Repeat("A", 1_000_000), header("Accept", "text/event-stream")
 	// The key is "live/1" in base64.
-	proclaim := func() { user.must(t, "POST /v3/kv/put", `{"key":"bGl2ZS8x","value":"`+value+`"}`) }
+	proclaim := func(t *testing.T) { user.must(t, "POST /v3/kv/put", `{"key":"bGl2ZS8x","value":"`+value+`"}`) }
 	for name, stall := range map[string]func(*testing.T) io.Closer{
 		"observers":         stallHTTP(m.Client, "GET", "/v1/elections/live", events, ""),
 		"gateway observers": stallHTTP(m.Client, "POST", "/v3/election/observe", header(), `{"name":"bGl2ZQ=="}`),
@@ -162,7 +162,7 @@ func stalledHTTPRoutes(t *testing.T, m *Member, user httpUser) (routes []stalled
 		add(name+" of new values", false, withWrites(stall, proclaim))
 	}
 	add("subscribers of new messages", false, withWrites(stallHTTP(m.Client, "GET", "/v1/topics/live", events, ""),
-		func() { user.must(t, "POST /v1/topics/live", value[:500_000]) }))
+		func(t *testing.T) { user.must(t, "POST /v1/topics/live", value[:500_000]) }))
 
 	partial := `{"value":"` + strings.Repeat("A", 1_000_000)
 	upload := header("Content-Length", strconv.Itoa(len(partial)+4), "Content-Type", "application/x-www-form-urlencoded")

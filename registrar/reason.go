@@ -3,12 +3,12 @@ package registrar
 import (
 	"cmp"
 	"reflect"
-	"regexp"
 	"strings"
 	"time"
 	"unicode/utf8"
 
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/registry"
 )
@@ -129,9 +129,9 @@ type pace struct {
 
 var (
 	// number matches a word that contains a digit, such as a time or a request ID.
-	number     = regexp.MustCompile(`[\w.:+-]*\d[\w.:+-]*`)
-	lastWord   = regexp.MustCompile(`[\w.:+-]*$`)
-	httpStatus = regexp.MustCompile(`\b\d{3} from `)
+	number     = lazyregexp.New(`[\w.:+-]*\d[\w.:+-]*`)
+	lastWord   = lazyregexp.New(`[\w.:+-]*$`)
+	httpStatus = lazyregexp.New(`\b\d{3} from `)
 )
 
 // sameWording reports whether two reasons differ only in numbers other than the HTTP status. A

@@ -4,12 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"regexp"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/files/yamlfile"
 	"github.com/musterhq/muster/internal/process/config"
@@ -121,7 +121,7 @@ func isEmptyValue(v yamlfile.Value) bool {
 }
 
 // nanos matches a number that is too large to be a plausible count of seconds.
-var nanos = regexp.MustCompile(`^\d{7,}$`)
+var nanos = lazyregexp.New(`^\d{7,}$`)
 
 // flagText converts a value from the configuration file to the text that its flag accepts.
 func flagText(fl *pflag.Flag, v yamlfile.Value) (string, error) {

@@ -4,13 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/process/config"
 )
@@ -29,7 +29,7 @@ func List(to *[]string, of string) pflag.Value {
 }
 
 // zone matches an IPv6 address with a zone, whose % must be escaped as %25 in a URL.
-var zone = regexp.MustCompile(`(\[[0-9A-Fa-f:.]+)%([^\]]+\])`)
+var zone = lazyregexp.New(`(\[[0-9A-Fa-f:.]+)%([^\]]+\])`)
 
 // normalizeURL returns the canonical form in which URLs are compared. A string that is not a URL is
 // returned unchanged, so that Validate can reject it.

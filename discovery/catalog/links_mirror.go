@@ -5,11 +5,11 @@ import (
 	"maps"
 	"net"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strconv"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
@@ -122,7 +122,7 @@ func (m *linksMirror) finish(commit func(*replica)) {
 	m.changed = Change{}
 }
 
-var hostName = regexp.MustCompile(`^([A-Za-z0-9_-]{1,63}\.)*[A-Za-z][A-Za-z0-9-]{0,62}\.?$`)
+var hostName = lazyregexp.New(`^([A-Za-z0-9_-]{1,63}\.)*[A-Za-z][A-Za-z0-9-]{0,62}\.?$`)
 
 // useWAN makes the endpoints of a remote instance use the address in TaggedAddrs["wan"]. It does
 // nothing unless that address is an IP address or a host name. If the address includes a port, it

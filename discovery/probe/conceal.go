@@ -3,9 +3,9 @@ package probe
 import (
 	"net/http"
 	"net/url"
-	"regexp"
 	"strings"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/base/termescape"
 )
@@ -40,7 +40,7 @@ func (a *attempt) conceal(text string, last *url.URL) string {
 }
 
 // quotedSymbol matches a symbol that is escaped in a regular expression.
-var quotedSymbol = regexp.MustCompile(`\\([[:punct:]])`)
+var quotedSymbol = lazyregexp.New(`\\([[:punct:]])`)
 
 // concealedPattern returns the pattern that the response must match, without the request's secrets.
 func (a *attempt) concealedPattern(last *url.URL) string {

@@ -8,12 +8,12 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/registry"
 )
@@ -109,7 +109,7 @@ func (a *attempt) withBody(summary, body string) string {
 }
 
 // quotation matches the errors in which net/http quotes a response that is not valid HTTP.
-var quotation = regexp.MustCompile(`(?s)^(.*?malformed (?:HTTP|MIME)[A-Za-z ]*?)(?:: | ("))(.*)`)
+var quotation = lazyregexp.New(`(?s)^(.*?malformed (?:HTTP|MIME)[A-Za-z ]*?)(?:: | ("))(.*)`)
 
 // cutQuotation splits an error's text before the part that quotes the response. A program that
 // fails before it has sent its headers may write its error page in their place.

@@ -2,7 +2,8 @@ package keyspace
 
 import (
 	"bytes"
-	"regexp"
+
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 )
 
 // Class ranks writes by how much of the reserve they may use. The reserve is the space that members
@@ -101,8 +102,8 @@ const itemID = `[0-9a-f]{2}-[0-9a-f]{13}-[0-9a-f]{12}$`
 
 // These expressions match the keys of items, after the queue's name.
 var (
-	activeItem = regexp.MustCompile(`/(ready/|held/work/[^/]+/[^/]*)` + itemID)
-	failedItem = regexp.MustCompile(`/(dead/|held/time/[^/]+/)` + itemID)
+	activeItem = lazyregexp.New(`/(ready/|held/work/[^/]+/[^/]*)` + itemID)
+	failedItem = lazyregexp.New(`/(dead/|held/time/[^/]+/)` + itemID)
 )
 
 const maxItemSuffix = 160

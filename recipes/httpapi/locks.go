@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"regexp"
 	"strings"
 
 	"github.com/musterhq/muster/internal/base/ctxutil"
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/permitqueue"
@@ -45,7 +45,7 @@ func (c *call) lock(ctx context.Context) error {
 
 // waiterName matches the last part of a holder's or waiter's key, after the lock's prefix. It starts
 // with a slash if its client's name for the lock ends in one.
-var waiterName = regexp.MustCompile(`^/?[0-9a-f]{1,16}(-[0-9a-f]{16})?$`)
+var waiterName = lazyregexp.New(`^/?[0-9a-f]{1,16}(-[0-9a-f]{16})?$`)
 
 // busyIf returns errBusy if err matches the given sentinel error. It returns any other error
 // unchanged. If the request was blocked by a key that belongs to neither a holder nor a waiter, the

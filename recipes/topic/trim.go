@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
@@ -15,7 +15,7 @@ import (
 const trimPageSize = 10_000
 
 // messageName matches the part of a message's key that follows the log's prefix.
-var messageName = regexp.MustCompile(`^[0-9a-f]{16}-[0-9a-f]{8}$`)
+var messageName = lazyregexp.New(`^[0-9a-f]{16}-[0-9a-f]{8}$`)
 
 // Trim deletes all but the newest keep messages, and returns how many it deleted. It ignores
 // messages that are published meanwhile, and fails if the topic does not exist. Cursors stay, and

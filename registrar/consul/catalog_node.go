@@ -3,13 +3,13 @@ package consul
 import (
 	"cmp"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
 
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry"
@@ -73,7 +73,7 @@ func newExternalNode(name string, record hostrecord.Address, instances []*catalo
 	return n
 }
 
-var uuid = regexp.MustCompile(`^(?i:[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})$`)
+var uuid = lazyregexp.New(`^(?i:[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})$`)
 
 // register applies a registration. Services and checks without a namespace belong to ns.
 func (n *externalNode) register(q *consuljson.CatalogRegistration, ns string) error {

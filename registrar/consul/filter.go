@@ -4,10 +4,11 @@ import (
 	"context"
 	"fmt"
 	"reflect"
-	"regexp"
 	"strings"
 
 	"github.com/hashicorp/go-bexpr/grammar"
+
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 )
 
 // Filters are parsed by go-bexpr, but evaluated here. Consul uses an early version of that library,
@@ -71,7 +72,7 @@ func compileFilter[T any](r *request, n int) (func(*T) (bool, error), error) {
 }
 
 // literal matches a quoted string. Its first or last group is set if the string is a value.
-var literal = regexp.MustCompile("`[^`]*`" + `|((?:==|!=|\bcontains|\bmatches)\s*)?"[^"]*"(\s+(?:not\s+)?in\b)?`)
+var literal = lazyregexp.New("`[^`]*`" + `|((?:==|!=|\bcontains|\bmatches)\s*)?"[^"]*"(\s+(?:not\s+)?in\b)?`)
 
 // escapeSlashes keeps the parser from reading a value such as "/metrics" as a JSON pointer.
 func escapeSlashes(expression string) string {

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"regexp"
 	"strings"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 	"github.com/musterhq/muster/sdk"
@@ -19,7 +19,7 @@ import (
 
 // keyForm matches [/]KEY[?PARAMETERS][@DC]. Data centre names have no dots, so a name that ends in
 // a mail address has no DC.
-var keyForm = regexp.MustCompile(`(?s)^/*(.*?)(?:\?((?:ns|partition|peer|sameness-group)=[\w=&-]*))?(?:@([\w-]+))?$`)
+var keyForm = lazyregexp.New(`(?s)^/*(.*?)(?:\?((?:ns|partition|peer|sameness-group)=[\w=&-]*))?(?:@([\w-]+))?$`)
 
 // consulKey returns the key that name means in consul-template.
 func (p *pass) consulKey(name string) (string, error) {

@@ -6,10 +6,11 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 )
 
 // This file has the template functions that build maps.
@@ -60,7 +61,7 @@ func byPort(list []instance) map[int][]instance {
 	return groups
 }
 
-var notInGroupName = regexp.MustCompile(`[^\w-]`)
+var notInGroupName = lazyregexp.New(`[^\w-]`)
 
 // byMeta groups instances by the values of the comma-separated metadata keys. A key with the suffix
 // "|int" has numeric values, which are padded with zeros so that the groups sort by number.

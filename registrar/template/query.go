@@ -3,10 +3,10 @@ package template
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 )
@@ -22,7 +22,7 @@ type query struct {
 	unavailable   error // why there is no view
 }
 
-var queryForm = regexp.MustCompile(`^([^?@~|]*)(?:\?([\w=&-]+))?(?:@([\w.-]+))?(?:~([\w.-]+))?(?:\|([a-z, ]*))?$`)
+var queryForm = lazyregexp.New(`^([^?@~|]*)(?:\?([\w=&-]+))?(?:@([\w.-]+))?(?:~([\w.-]+))?(?:\|([a-z, ]*))?$`)
 
 // query parses the argument of a function. It leaves a tag in the query's name, because the names
 // of nodes contain dots.

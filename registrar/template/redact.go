@@ -4,11 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"text/template"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -28,15 +28,16 @@ func hideInput[T any](want string, parse func(string) (T, error)) func(string) (
 
 // quotesValue matches the errors of text/template that print an operand. Its first group is the
 // text before the operand.
-var quotesValue = regexp.MustCompile(`(?s)(range can't iterate over|can't use|non-comparable types?|index out of range:|invalid slice index:) .*`)
+var quotesValue = lazyregexp.New(
+	`(?s)(range can't iterate over|can't use|non-comparable types?|index out of range:|invalid slice index:) .*`)
 
 const hidden = "[value]"
 
 // word matches a run of the characters used in names, tokens and base64. Runs shorter than four
 // characters are too common to identify a secret.
 var (
-	word   = regexp.MustCompile(`[\pL\pN_+-]{4,}`)
-	quoted = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+	word   = lazyregexp.New(`[\pL\pN_+-]{4,}`)
+	quoted = lazyregexp.New(`"(?:[^"\\]|\\.)*"`)
 )
 
 // redactOnly is an empty span, under which a redactor gets values that are not those of a key.

@@ -2,12 +2,12 @@ package agent
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/musterhq/muster/internal/base/clip"
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
@@ -80,12 +80,14 @@ func (t *problemTracker) update(parts []partStatus, connected bool, now time.Tim
 var (
 	// changingFigure matches durations, sizes, counts of keys and long numbers, such as ports and
 	// the names of temporary files.
-	changingFigure = regexp.MustCompile(`\b(\d[\d.]*(h|m|s|ms|µs|ns))+\b|\b\d[\d.,]* ?([KMGT]i?B|kB|B|bytes?|keys?|of)\b|\d{4,}`)
-	cacheAge       = regexp.MustCompile(`\b\d[\d.hms]* old\b`)
+	changingFigure = lazyregexp.New(
+		`\b(\d[\d.]*(h|m|s|ms|µs|ns))+\b|\b\d[\d.,]* ?([KMGT]i?B|kB|B|bytes?|keys?|of)\b|\d{4,}`)
+	cacheAge = lazyregexp.New(`\b\d[\d.hms]* old\b`)
 	// quoted matches a quoted string, with the word before it if that word introduces a name.
-	quoted = regexp.MustCompile(`((?:service|field|function|setting|user|prefix|name|read) )?"(?:[^"\\]|\\.)*"`)
+	quoted = lazyregexp.New(`((?:service|field|function|setting|user|prefix|name|read) )?"(?:[^"\\]|\\.)*"`)
 	// commandOutput matches the output of a template's check or command, and what precedes it.
-	commandOutput = regexp.MustCompile(`(?s)((?:was not installed|command failed and will be retried)(?:: [^:]*: exit status \d+)?).*`)
+	commandOutput = lazyregexp.New(
+		`(?s)((?:was not installed|command failed and will be retried)(?:: [^:]*: exit status \d+)?).*`)
 )
 
 // publicText returns the text of a problem as other hosts may see it. It omits the parts that can

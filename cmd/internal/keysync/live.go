@@ -2,10 +2,10 @@ package keysync
 
 import (
 	"context"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
 )
@@ -28,11 +28,11 @@ var (
 	}
 
 	// participant matches what follows NAME/ in the key of a recipe's client: LEASE-NONCE.
-	participant = regexp.MustCompile(`^[0-9a-f]+-[0-9a-f]{16}$`)
+	participant = lazyregexp.New(`^[0-9a-f]+-[0-9a-f]{16}$`)
 	// numberPair matches a counter's record of an addition, and a topic's cursor.
-	numberPair   = regexp.MustCompile(`^\d+ -?\d+$`)
-	barrierState = regexp.MustCompile(`^\s*(raised|lowered)\s*$`)
-	roundState   = regexp.MustCompile(`^(open|done|broken) \d+( \d+)?$`)
+	numberPair   = lazyregexp.New(`^\d+ -?\d+$`)
+	barrierState = lazyregexp.New(`^\s*(raised|lowered)\s*$`)
+	roundState   = lazyregexp.New(`^(open|done|broken) \d+( \d+)?$`)
 )
 
 type prefixes []string

@@ -2,12 +2,12 @@ package keysync
 
 import (
 	"context"
-	"regexp"
 	"strconv"
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -17,10 +17,11 @@ import (
 const itemIDPattern = `[0-9a-f]{2}-[0-9a-f]{13}-[0-9a-f]{12,}`
 
 var (
-	itemID  = regexp.MustCompile(`^` + itemIDPattern + `$`)
-	itemKey = regexp.MustCompile(`(?s)^(.*/)(items|ready|dead|held/work/[^/]+|held/time/([0-9a-f]+))/(?:[^/]*\+)?` + itemIDPattern + `$`)
+	itemID  = lazyregexp.New(`^` + itemIDPattern + `$`)
+	itemKey = lazyregexp.New(
+		`(?s)^(.*/)(items|ready|dead|held/work/[^/]+|held/time/([0-9a-f]+))/(?:[^/]*\+)?` + itemIDPattern + `$`)
 
-	consumerKey = regexp.MustCompile(`/(marks/time/[0-9a-f]+|keepers/[0-9a-f]+-[0-9a-f]{16}|` +
+	consumerKey = lazyregexp.New(`/(marks/time/[0-9a-f]+|keepers/[0-9a-f]+-[0-9a-f]{16}|` +
 		`(marks|present|waiting)/work/[0-9a-f]+-[0-9a-f]{16}(-max-?\d+)?(/\??\d+)?)$`)
 )
 

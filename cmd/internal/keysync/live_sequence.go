@@ -6,13 +6,13 @@ import (
 	"encoding/json"
 	"errors"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -22,8 +22,8 @@ import (
 const tailName = "tail"
 
 var (
-	tailValue   = regexp.MustCompile(`^\{"seq":\d+,"bytes":\d+,"cut":\d+[,}]`)
-	messageName = regexp.MustCompile(`^/log/([0-9a-f]{16})-[0-9a-f]{8}$`)
+	tailValue   = lazyregexp.New(`^\{"seq":\d+,"bytes":\d+,"cut":\d+[,}]`)
+	messageName = lazyregexp.New(`^/log/([0-9a-f]{16})-[0-9a-f]{8}$`)
 )
 
 // A tail is the end of a topic's log.

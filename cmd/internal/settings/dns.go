@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/musterhq/muster/dnsserver/records"
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -24,7 +24,7 @@ type record struct {
 // recordSets holds the records of one name by their type.
 type recordSets map[string][]record
 
-var recordKey = regexp.MustCompile(`^` + records.Prefix + `([a-z0-9_/-]+)/@(a|aaaa|cname|mx|ns|ptr|srv|txt)-\d\d$`)
+var recordKey = lazyregexp.New(`^` + records.Prefix + `([a-z0-9_/-]+)/@(a|aaaa|cname|mx|ns|ptr|srv|txt)-\d\d$`)
 
 func parseRecord(kv sdk.KV) (r record, ok bool) {
 	parts := recordKey.FindStringSubmatch(kv.Key)

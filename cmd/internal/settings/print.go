@@ -4,10 +4,11 @@ import (
 	"context"
 	"encoding/base64"
 	"maps"
-	"regexp"
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 )
 
 // Print returns the file that describes the cluster. It leaves out invalid records, and returns their
@@ -84,8 +85,8 @@ func list(items []string) string {
 
 // Every YAML parser reads plain text as a string, unless it is a keyword.
 var (
-	plain   = regexp.MustCompile(`^([A-Za-z/_]|\d+\.\d+\.)(:?[\w./@-])*$`)
-	keyword = regexp.MustCompile(`(?i)^(null|true|false|yes|no|on|off|y|n)$`)
+	plain   = lazyregexp.New(`^([A-Za-z/_]|\d+\.\d+\.)(:?[\w./@-])*$`)
+	keyword = lazyregexp.New(`(?i)^(null|true|false|yes|no|on|off|y|n)$`)
 )
 
 // scalar returns s in YAML, on one line. YAML has all of Go's escapes, but none for a single byte.

@@ -15,10 +15,10 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"regexp"
 	"strings"
 
 	"github.com/musterhq/muster/core/archive"
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/files/agefile"
 	"github.com/musterhq/muster/internal/files/blob"
 )
@@ -59,7 +59,7 @@ type manifest struct {
 }
 
 // validID keeps an ID from the storage safe for use in keys and on terminals.
-var validID = regexp.MustCompile(`^[0-9A-Za-z_-]{1,64}$`)
+var validID = lazyregexp.New(`^[0-9A-Za-z_-]{1,64}$`)
 
 // Open opens an existing archive. The result cannot add bases or segments. If there are timelines,
 // a lost or damaged manifest is no error; see [Vault.Warning].

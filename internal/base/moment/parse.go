@@ -3,12 +3,12 @@ package moment
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/base/parse"
 )
 
@@ -17,14 +17,15 @@ const examples = "14:05, 2026-03-01T14:05:00Z, or 10m for ten minutes ago"
 var errSyntax = errors.New("is not a time")
 
 var (
-	ageUnit  = regexp.MustCompile(`(?:\ban? |([\d.]+) *)(?:(s)ec(?:ond)?|(m)in(?:ute)?|(h)(?:ou)?r|(d)ay|(w)eek)s?\b,?(?: and)?`)
-	unixTime = regexp.MustCompile(`^@(\d{1,11})(?:\.(\d{1,9}))?$`)
-	compact  = regexp.MustCompile(`^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)`)
+	ageUnit = lazyregexp.New(
+		`(?:\ban? |([\d.]+) *)(?:(s)ec(?:ond)?|(m)in(?:ute)?|(h)(?:ou)?r|(d)ay|(w)eek)s?\b,?(?: and)?`)
+	unixTime = lazyregexp.New(`^@(\d{1,11})(?:\.(\d{1,9}))?$`)
+	compact  = lazyregexp.New(`^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)`)
 	// timeOfDay matches the time within a text, and leaves the date and the zone around it.
-	timeOfDay = regexp.MustCompile(`(?:^|[ T])(\d\d?:\d\d)(:\d\d(?:[.,]\d+)?)?( ?[AP]M\b)?`)
-	offset    = regexp.MustCompile(`^(?:UTC|GMT)?([+-])([01]?\d|2[0-3])(?::?([0-5]\d))?$`)
-	weekday   = regexp.MustCompile(`^(MON|TUES?|WED(NES)?|THU(RS)?|FRI|SAT(UR)?|SUN)(DAY)?$`)
-	zoneName  = regexp.MustCompile(`^(Z|[A-Z]{3,5})$`)
+	timeOfDay = lazyregexp.New(`(?:^|[ T])(\d\d?:\d\d)(:\d\d(?:[.,]\d+)?)?( ?[AP]M\b)?`)
+	offset    = lazyregexp.New(`^(?:UTC|GMT)?([+-])([01]?\d|2[0-3])(?::?([0-5]\d))?$`)
+	weekday   = lazyregexp.New(`^(MON|TUES?|WED(NES)?|THU(RS)?|FRI|SAT(UR)?|SUN)(DAY)?$`)
+	zoneName  = lazyregexp.New(`^(Z|[A-Z]{3,5})$`)
 )
 
 // zoneHours holds the offsets of common zone abbreviations that have only one meaning.

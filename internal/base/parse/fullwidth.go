@@ -2,12 +2,13 @@ package parse
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
+
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 )
 
 // In Chinese or Japanese prose, these characters follow a word that is not ASCII.
-var fullWidth = regexp.MustCompile(`(^|[!-~])([：，])( ?[!-~]|$)`)
+var fullWidth = lazyregexp.New(`(^|[!-~])([：，])( ?[!-~]|$)`)
 
 // FullWidth returns advice if s has a full-width colon or comma where the ASCII character was
 // probably meant, and otherwise "". Input methods for Chinese and Japanese type these by default.

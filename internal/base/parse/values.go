@@ -5,10 +5,11 @@ import (
 	"errors"
 	"math"
 	"math/big"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 )
 
 // Each error describes the expected form.
@@ -23,12 +24,12 @@ var (
 )
 
 var (
-	bare = regexp.MustCompile(`^[+-]?\d+(\.\d+)?$`)
-	days = regexp.MustCompile(`^(\d+(?:\.\d+)?)d`)
-	size = regexp.MustCompile(`^(\d+(?:\.\d+)?)([kmgt]?)(i?b?)$`)
+	bare = lazyregexp.New(`^[+-]?\d+(\.\d+)?$`)
+	days = lazyregexp.New(`^(\d+(?:\.\d+)?)d`)
+	size = lazyregexp.New(`^(\d+(?:\.\d+)?)([kmgt]?)(i?b?)$`)
 
-	whole   = regexp.MustCompile(`^[+-]?\d+$`)
-	decimal = regexp.MustCompile(`^[+-]?(\d[\d_]{0,40})?(\.\d{0,40})?([eE][+-]?\d{1,2})?$`)
+	whole   = lazyregexp.New(`^[+-]?\d+$`)
+	decimal = lazyregexp.New(`^[+-]?(\d[\d_]{0,40})?(\.\d{0,40})?([eE][+-]?\d{1,2})?$`)
 )
 
 // Duration parses a Go duration such as 1m30s. It also accepts days, as in 2d, and a plain number

@@ -5,11 +5,12 @@ import (
 	"encoding/base64"
 	"encoding/hex"
 	"html"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf16"
+
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 )
 
 const (
@@ -23,10 +24,10 @@ const (
 )
 
 var (
-	escape = regexp.MustCompile(`%[0-9a-fA-F]{2}|(\\u[0-9a-fA-F]{4}){1,2}|\\x[0-9a-fA-F]{2}|\\[\\/"'nrt]|&#?\w{2,8};`)
+	escape = lazyregexp.New(`%[0-9a-fA-F]{2}|(\\u[0-9a-fA-F]{4}){1,2}|\\x[0-9a-fA-F]{2}|\\[\\/"'nrt]|&#?\w{2,8};`)
 	// cutOff matches what follows a value that was cut short: an ellipsis or the end of the text,
 	// possibly after an incomplete escape sequence.
-	cutOff = regexp.MustCompile(`^([%\\&][#\w]{0,7})?(\.\.\.|…| *$)`)
+	cutOff = lazyregexp.New(`^([%\\&][#\w]{0,7})?(\.\.\.|…| *$)`)
 	// omissions are the marks that stand for the beginning of a value.
 	omissions = []string{"...", "…", "**"}
 )

@@ -1,10 +1,11 @@
 package redact
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 )
 
 // minOpaque is the length from which a token is taken for a secret even if it has only letters.
@@ -12,9 +13,10 @@ const minOpaque = 16
 
 var (
 	// namedSecret matches a value whose name suggests a credential, in a form, JSON, YAML or XML.
-	namedSecret = regexp.MustCompile(`(?i)(?:(?:pass|pwd|secret|token|key|auth|credential|session|signature)[\w-]*["']?\s*[:=>]|bearer )\s*` +
-		`(?:"((?:\\.|[^"\\])*)"|'([^']*)'|(?:bearer[ +]|basic[ +])?([^\s&;,<"{\[]+))`)
-	unlikeWord = regexp.MustCompile(`[0-9!#$%*@^~]|[a-z][A-Z]`)
+	namedSecret = lazyregexp.New(
+		`(?i)(?:(?:pass|pwd|secret|token|key|auth|credential|session|signature)[\w-]*["']?\s*[:=>]|bearer )\s*` +
+			`(?:"((?:\\.|[^"\\])*)"|'([^']*)'|(?:bearer[ +]|basic[ +])?([^\s&;,<"{\[]+))`)
+	unlikeWord = lazyregexp.New(`[0-9!#$%*@^~]|[a-z][A-Z]`)
 )
 
 // Parts returns the parts of s that may be credentials, for [Echoes]. They are the values with

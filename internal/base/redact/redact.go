@@ -4,19 +4,20 @@ package redact
 
 import (
 	"net/url"
-	"regexp"
 	"strings"
+
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 )
 
 const mark = "…"
 
 var (
-	userInfo = regexp.MustCompile(`://[^\s"]*@`)
-	query    = regexp.MustCompile(`(/[^\s"?#]*[?#])[^\s"]+`)
+	userInfo = lazyregexp.New(`://[^\s"]*@`)
+	query    = lazyregexp.New(`(/[^\s"?#]*[?#])[^\s"]+`)
 	// The patterns for addresses without a scheme or path are stricter, so that text such as
 	// "check#1" is left alone.
-	bareQuery    = regexp.MustCompile(`(\?)[\w%&=][^\s"]*|(:\d+#)[^\s"]+|(#)[^\s"=]*=[^\s"]*`)
-	bareUserInfo = regexp.MustCompile(`[^\s"/:@]+:[^\s"/]+@([\w.-]+|\[[\w:.]+\])(:\d|/)`)
+	bareQuery    = lazyregexp.New(`(\?)[\w%&=][^\s"]*|(:\d+#)[^\s"]+|(#)[^\s"=]*=[^\s"]*`)
+	bareUserInfo = lazyregexp.New(`[^\s"/:@]+:[^\s"/]+@([\w.-]+|\[[\w:.]+\])(:\d|/)`)
 )
 
 // URL returns s, which is a single URL, path or address, without its user information, query and
@@ -77,7 +78,7 @@ func Secrets(u *url.URL) []string {
 }
 
 // ageKey matches an age private key, or enough of one to matter.
-var ageKey = regexp.MustCompile(`(?i)AGE-SECRET-KEY-(PQ-)?1[0-9A-Z]{16,}`)
+var ageKey = lazyregexp.New(`(?i)AGE-SECRET-KEY-(PQ-)?1[0-9A-Z]{16,}`)
 
 // AgeKeys replaces the age private keys in a message, which may quote a misplaced argument.
 func AgeKeys(s string) string { return ageKey.ReplaceAllLiteralString(s, "[private key]") }

@@ -2,9 +2,10 @@ package redact
 
 import (
 	"net/url"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 )
 
 // The functions in this file are for the description of a request that its author reads back and
@@ -15,18 +16,18 @@ import (
 const minPathToken = 12
 
 var (
-	secretWord = regexp.MustCompile(`(?i)pass|pw|secret|token|key|auth|cred|sess|sig|cookie|jwt|bearer|login|access`)
+	secretWord = lazyregexp.New(`(?i)pass|pw|secret|token|key|auth|cred|sess|sig|cookie|jwt|bearer|login|access`)
 	// shortName includes all names of one letter, which say nothing about their values.
-	shortName   = regexp.MustCompile(`(?i)^(code|pin|sid|otp|.)$`)
-	plainHeader = regexp.MustCompile(
+	shortName   = lazyregexp.New(`(?i)^(code|pin|sid|otp|.)$`)
+	plainHeader = lazyregexp.New(
 		`(?i)^(accept(-\w+)?|content-type|cache-control|host|user-agent|x-forwarded-(for|host|proto))$`)
-	plainValue = regexp.MustCompile(`^(.?|true|false)$`)
-	parameter  = regexp.MustCompile(`[^?#&]+`)
-	word       = regexp.MustCompile(`[^\s"]+`)
+	plainValue = lazyregexp.New(`^(.?|true|false)$`)
+	parameter  = lazyregexp.New(`[^?#&]+`)
+	word       = lazyregexp.New(`[^\s"]+`)
 	// tokenShape matches hexadecimal and base64url text. A name of that shape seldom has more than
 	// one irregularity.
-	tokenShape   = regexp.MustCompile(`^[\w-]{10,}$`)
-	irregularity = regexp.MustCompile(`\d[a-zA-Z]|[a-z][A-Z]{2}`)
+	tokenShape   = lazyregexp.New(`^[\w-]{10,}$`)
+	irregularity = lazyregexp.New(`\d[a-zA-Z]|[a-z][A-Z]{2}`)
 )
 
 // Target is like [URL], but keeps harmless parameters, and also removes tokens from the path.

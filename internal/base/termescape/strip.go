@@ -1,13 +1,14 @@
 package termescape
 
 import (
-	"regexp"
 	"strings"
 	"unicode"
+
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 )
 
 // controlSequence matches the terminal sequences that set colours or move the cursor.
-var controlSequence = regexp.MustCompile("\x1b\\[[0-9;?]*[A-Za-z]")
+var controlSequence = lazyregexp.New("\x1b\\[[0-9;?]*[A-Za-z]")
 
 // Strip removes invalid UTF-8, terminal control sequences, and control and formatting characters
 // from s. It keeps newlines and tabs.

@@ -5,18 +5,19 @@ package typo
 import (
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 )
 
 // Word processors and input methods put these in place of " and '.
 const quotes = "“”„‟‘’‚‛«»＂＇"
 
 var (
-	openingQuote = regexp.MustCompile(`^\s*[` + quotes + `]`)
+	openingQuote = lazyregexp.New(`^\s*[` + quotes + `]`)
 	// This also matches what systemd makes of a comment after a quoted or empty value.
-	comment = regexp.MustCompile(`[ \t]#|#[ \t]`)
+	comment = lazyregexp.New(`[ \t]#|#[ \t]`)
 )
 
 // HasComment reports whether a path or name ends in a comment.

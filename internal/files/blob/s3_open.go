@@ -9,13 +9,13 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"regexp"
 	"strings"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/files/textfile"
 )
 
@@ -87,7 +87,7 @@ func (o Options) configuredEndpoint() string {
 }
 
 // regionalHost matches the name of Amazon S3 in one region.
-var regionalHost = regexp.MustCompile(`^s3[.-](?:dualstack\.)?([a-z]{2}(?:-[a-z]+)+-\d+)\.amazonaws\.com\b`)
+var regionalHost = lazyregexp.New(`^s3[.-](?:dualstack\.)?([a-z]{2}(?:-[a-z]+)+-\d+)\.amazonaws\.com\b`)
 
 // chooseRegion returns the bucket's region, or "" if the server must be asked. A regional host of
 // Amazon accepts only signatures for its own region.
@@ -104,7 +104,7 @@ func chooseRegion(host string, o Options) (string, error) {
 
 // s3Address matches SCHEME://BUCKET.s3.DOMAIN/PREFIX and SCHEME://s3.DOMAIN/BUCKET/PREFIX. Where the
 // bucket is in other addresses cannot be told.
-var s3Address = regexp.MustCompile(`^(https?://)(?:([a-z0-9.-]+)\.)?(s3[.-][a-z0-9.-]+(?::\d+)?)(/[^?#]*)?$`)
+var s3Address = lazyregexp.New(`^(https?://)(?:([a-z0-9.-]+)\.)?(s3[.-][a-z0-9.-]+(?::\d+)?)(/[^?#]*)?$`)
 
 // openAddress opens an archive by its web address, as a provider's console shows it.
 func openAddress(address string, o Options) (Store, error) {

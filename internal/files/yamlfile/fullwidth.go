@@ -1,17 +1,17 @@
 package yamlfile
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/base/parse"
 )
 
 // These match the places where YAML has a colon or a comma.
 var (
-	fullWidthColon = regexp.MustCompile(`((?:^\s*(?:- +)?|[{,，]\s*)"?[\w./-]+"?)：`)
-	fullWidthComma = regexp.MustCompile(`([!-~])，(\s*[!-~]|\s*$)`)
+	fullWidthColon = lazyregexp.New(`((?:^\s*(?:- +)?|[{,，]\s*)"?[\w./-]+"?)：`)
+	fullWidthComma = lazyregexp.New(`([!-~])，(\s*[!-~]|\s*$)`)
 )
 
 // findFullWidth returns an Error for the first line on which an ASCII colon or comma in place of a

@@ -3,12 +3,13 @@ package yamlfile
 import (
 	"bytes"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf16"
+
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 )
 
 // This file handles YAML input that the YAML library rejects but that has one clear meaning.
@@ -20,10 +21,10 @@ import (
 const marker = "\U0010FFFD"
 
 var (
-	versionDirective = regexp.MustCompile(`(?m)^%YAML 1\.2\b`)
+	versionDirective = lazyregexp.New(`(?m)^%YAML 1\.2\b`)
 	// tightComment matches a comment that directly follows a quotation mark or a bracket.
-	tightComment  = regexp.MustCompile(`(?m)(['"\]}])#([^'"\n]*)$`)
-	surrogatePair = regexp.MustCompile(`\\u([dD][89abAB][[:xdigit:]]{2})\\u([dD][c-fC-F][[:xdigit:]]{2})`)
+	tightComment  = lazyregexp.New(`(?m)(['"\]}])#([^'"\n]*)$`)
+	surrogatePair = lazyregexp.New(`\\u([dD][89abAB][[:xdigit:]]{2})\\u([dD][c-fC-F][[:xdigit:]]{2})`)
 )
 
 // parseRepaired replaces the text in data that the YAML library rejects, and then parses the

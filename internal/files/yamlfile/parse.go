@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v4"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/files/textfile"
 )
 
@@ -129,7 +129,7 @@ func parseStrict(data []byte) (Value, error) {
 }
 
 // libraryError matches the line number and message of the YAML library's errors.
-var libraryError = regexp.MustCompile(`^yaml: (?:line (\d+): )?(.*)`)
+var libraryError = lazyregexp.New(`^yaml: (?:line (\d+): )?(.*)`)
 
 const unclosedQuote = "a quotation mark isn't closed"
 

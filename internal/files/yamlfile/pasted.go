@@ -3,10 +3,11 @@ package yamlfile
 import (
 	"cmp"
 	"errors"
-	"regexp"
 	"slices"
 	"sort"
 	"strings"
+
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 )
 
 // This file recognizes what a web page, a chat or a merge leaves in a file. All of it is valid
@@ -56,12 +57,12 @@ func findLeftover(text string) error {
 // An indented line may belong to a block of text, so these match only in the first column, or for a
 // fence at the start of the file.
 var (
-	conflictMarker = regexp.MustCompile(`(?m)^(<{7}|={7}|>{7})( .*)?\r?$`)
-	codeFence      = regexp.MustCompile(`(?m)(\A\s*|^)(\x60{3,}|~{3,})[ \w]*\r?$`)
+	conflictMarker = lazyregexp.New(`(?m)^(<{7}|={7}|>{7})( .*)?\r?$`)
+	codeFence      = lazyregexp.New(`(?m)(\A\s*|^)(\x60{3,}|~{3,})[ \w]*\r?$`)
 )
 
 // findOutsideQuotes returns the line of the first match that is not in quoted text, or 0.
-func findOutsideQuotes(text string, pattern *regexp.Regexp) int {
+func findOutsideQuotes(text string, pattern *lazyregexp.Regexp) int {
 	const maxMatches = 10 // each costs a parse
 	for _, match := range pattern.FindAllStringIndex(text, maxMatches) {
 		_, err := parseStrict([]byte(text[:match[0]]))

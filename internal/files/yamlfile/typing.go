@@ -3,20 +3,20 @@ package yamlfile
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/base/typo"
 )
 
 // These match the paths of fields, in all kinds of settings files.
 var (
 	// freeText matches labels, keys, commands, secrets and contents, which may hold any character.
-	freeText = regexp.MustCompile(`(?i)(^|\.)(node[-_])?meta$|(^|\.)discovery-password$|\.labels$|` +
+	freeText = lazyregexp.New(`(?i)(^|\.)(node[-_])?meta$|(^|\.)discovery-password$|\.labels$|` +
 		`(^|\.)checks\.(headers|send|exec|expect\.body)$|^templates\.(contents|command|check)$|` +
 		`\.permissions\.(key|end)$|^services\..*\.reason$|^dns\..*\.txt$`)
 	// commaList matches the lists that may also be written as one value with commas.
-	commaList = regexp.MustCompile(`(^|\.)(tags|endpoints)$`)
+	commaList = lazyregexp.New(`(^|\.)(tags|endpoints)$`)
 )
 
 // CheckTyping returns an error for each unquoted path or name in a settings file that begins with a

@@ -11,8 +11,9 @@ import (
 	"fmt"
 	"hash/crc32"
 	"net"
-	"regexp"
 	"strings"
+
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 )
 
 // A token's text is "muster1." followed by these fields in unpadded base64url:
@@ -128,7 +129,7 @@ func prefixError(text string) error {
 }
 
 // tokenText matches a token of any version, or enough of one to reach its secret.
-var tokenText = regexp.MustCompile(tokenFamily + `\d+\.[\w-]{50,}`)
+var tokenText = lazyregexp.New(tokenFamily + `\d+\.[\w-]{50,}`)
 
 // HideTokens replaces the tokens in a message, which may quote a misplaced argument.
 func HideTokens(message string) string {

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/base/typo"
 )
 
@@ -85,11 +85,11 @@ func CheckDaemon(fs *pflag.FlagSet, prefixes ...string) error {
 }
 
 var (
-	forClients = regexp.MustCompile(`^(MUSTER_(ENDPOINTS|CACERT|CERT|KEYS?|USER|PASSWORD_FILE|HTTP_TOKEN|INSTANCES|` +
+	forClients = lazyregexp.New(`^(MUSTER_(ENDPOINTS|CACERT|CERT|KEYS?|USER|PASSWORD_FILE|HTTP_TOKEN|INSTANCES|` +
 		`LOCK_TOKEN|ITEM(_ID|_TOKEN|_ATTEMPT)?|MESSAGE_SEQ|REGISTRAR_(URL|SOCKET))|ETCD_LOCK_(KEY|REV)|` +
 		`ETCD_WATCH_(ACTION|EVENT_TYPE|KEY|MODIFIED_INDEX|REVISION|VALUE))$`)
-	serviceLink = regexp.MustCompile(`_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_[A-Z]+)?)$`)
-	linkAddress = regexp.MustCompile(`^(tcp|udp|sctp)://`)
+	serviceLink = lazyregexp.New(`_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_[A-Z]+)?)$`)
+	linkAddress = lazyregexp.New(`^(tcp|udp|sctp)://`)
 )
 
 // IsForClients reports whether a variable is one that Muster's clients read, or that Muster passes
@@ -136,7 +136,7 @@ func checkTyping(f *pflag.Flag, name, value string) error {
 const endsInComment = "ends in a comment, which would be a part of its value"
 
 // locatesData matches the flags for which a mistyped value selects a new directory or identity.
-var locatesData = regexp.MustCompile(`(^|-)(dir|name)$|^(to|node|admin-profile)$`)
+var locatesData = lazyregexp.New(`(^|-)(dir|name)$|^(to|node|admin-profile)$`)
 
 // CheckArguments returns an error for each directory or name on the command line that ends in a
 // comment. [Bind] includes this check.

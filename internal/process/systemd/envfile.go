@@ -4,17 +4,18 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"regexp"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 )
 
 var (
 	// Only ASCII spaces and tabs may surround a name.
-	assignment = regexp.MustCompile(`^([A-Za-z_]\w*)[ \t]*=`)
+	assignment = lazyregexp.New(`^([A-Za-z_]\w*)[ \t]*=`)
 	// A byte order mark costs only the first line.
-	comment = regexp.MustCompile(`^[\x{feff}\x{a0} \t]*([#;][^\r\n]*)?([\r\n]|$)`)
-	setting = regexp.MustCompile(`(MUSTER|ETCD)_[A-Z0-9_]+[ \t]*=`)
+	comment = lazyregexp.New(`^[\x{feff}\x{a0} \t]*([#;][^\r\n]*)?([\r\n]|$)`)
+	setting = lazyregexp.New(`(MUSTER|ETCD)_[A-Z0-9_]+[ \t]*=`)
 )
 
 // ReadEnvironmentFile returns the variables that systemd reads from a unit's EnvironmentFile, in the form

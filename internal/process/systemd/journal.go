@@ -4,10 +4,11 @@ import (
 	"cmp"
 	"io"
 	"os"
-	"regexp"
 	"strings"
 
 	"github.com/coreos/go-systemd/v22/journal"
+
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 )
 
 // WithPriorities returns a writer that gives each line the priority of its log level, if w is the
@@ -23,7 +24,7 @@ func WithPriorities(w io.Writer) io.Writer {
 type priorityWriter struct{ io.Writer }
 
 // levelField matches the start of a line in either log format, where the level follows the time.
-var levelField = regexp.MustCompile(`^(?:\w+=\S+ level=|\{"ts":"[^"]*","level":")(\w+)`)
+var levelField = lazyregexp.New(`^(?:\w+=\S+ level=|\{"ts":"[^"]*","level":")(\w+)`)
 
 // prefixes holds the priorities below that of an error: see sd-daemon(3).
 var prefixes = map[string]string{"debug": "<7>", "info": "<6>", "warn": "<4>"}

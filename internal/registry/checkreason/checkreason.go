@@ -3,10 +3,11 @@
 package checkreason
 
 import (
-	"regexp"
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 )
 
 // StartingPrefix begins the reason of an instance whose checks have not passed yet.
@@ -17,7 +18,7 @@ const maxBody = 80
 
 // htmlPage matches the beginning of an HTML page or fragment, which may be cut inside its first
 // tag. Other markup, such as <error>no database</error>, does not match.
-var htmlPage = regexp.MustCompile(`(?i)^(?:<\?xml[^>]*> ?)?<(?:!|(?:[?a-z][^>]*)?$|` +
+var htmlPage = lazyregexp.New(`(?i)^(?:<\?xml[^>]*> ?)?<(?:!|(?:[?a-z][^>]*)?$|` +
 	`(?:html|head|body|title|meta|link|script|style|div|span|center|h[1-6]|p|pre|br|b|a)[ />])`)
 
 // Shorten returns an instance's health reason, or a check's output, without the bulk of an HTTP

@@ -10,11 +10,11 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry"
@@ -32,7 +32,7 @@ const DefaultCheck = "service"
 // Label returns the name under which a node is stored.
 func Label(name string) string { return registry.Label(name) }
 
-var hostLikeName = regexp.MustCompile(`^[A-Za-z0-9]([\w.-]{0,251}[A-Za-z0-9])?$`)
+var hostLikeName = lazyregexp.New(`^[A-Za-z0-9]([\w.-]{0,251}[A-Za-z0-9])?$`)
 
 // StoredName is like Label for a name such as web1.example.com or web_1. It returns any other name
 // unchanged, so that a mistake in a flag or an argument is still reported.

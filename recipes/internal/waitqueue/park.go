@@ -3,11 +3,11 @@ package waitqueue
 import (
 	"context"
 	"errors"
-	"regexp"
 	"slices"
 	"strconv"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
@@ -201,11 +201,11 @@ func (p *Waiter) expired(ctx context.Context) bool {
 }
 
 // nonceKey matches a key that ends in a [Nonce], and captures the lease ID in the nonce.
-var nonceKey = regexp.MustCompile(`/([0-9a-f]{1,16})-[0-9a-f]{16}$`)
+var nonceKey = lazyregexp.New(`/([0-9a-f]{1,16})-[0-9a-f]{16}$`)
 
 // sessionKey matches a key of the form NAME/LEASE and captures the lease ID. LEASE must have enough
 // digits to be a randomly chosen ID.
-var sessionKey = regexp.MustCompile(`/([0-9a-f]{10,16})$`)
+var sessionKey = lazyregexp.New(`/([0-9a-f]{10,16})$`)
 
 // SessionLease returns the lease of the session that owns kv, even while the key is parked.
 func SessionLease(kv sdk.KV) int64 {

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"net"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"unicode"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/registrar"
@@ -59,7 +59,7 @@ func (s Service) setEndpoints(out *registrar.ServiceConfig) error {
 
 func hasControl(s string) bool { return strings.ContainsFunc(s, unicode.IsControl) }
 
-var plainName = regexp.MustCompile(`^(?i:[a-z0-9]([a-z0-9-]*[a-z0-9])?)?$`)
+var plainName = lazyregexp.New(`^(?i:[a-z0-9]([a-z0-9-]*[a-z0-9])?)?$`)
 
 // portName returns the name of the endpoint for a port.
 func portName(given string) string {

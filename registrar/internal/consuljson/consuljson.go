@@ -19,6 +19,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/files/textfile"
 	"github.com/musterhq/muster/registrar"
@@ -93,7 +94,7 @@ const quoted = `"(?:[^"\\\n]|\\.)*"`
 
 // freeText matches a block of metadata or headers, or a comment. Its first group matches any other
 // quoted string, so that text inside quotes is not mistaken for a comment.
-var freeText = regexp.MustCompile(`(?im)"?\b(?:meta|node_meta|header)"?\s*[:=]?\s*\{(?:` + quoted + `|[^{}"])*\}` +
+var freeText = lazyregexp.New(`(?im)"?\b(?:meta|node_meta|header)"?\s*[:=]?\s*\{(?:` + quoted + `|[^{}"])*\}` +
 	`|(?:^|\s)(?:#|//).*|(?s:/\*.*?\*/)|(` + quoted + `)`)
 
 // CheckedServices returns the IDs of the services to which a file's checks refer. It also works on

@@ -2,9 +2,9 @@ package consulview
 
 import (
 	"iter"
-	"regexp"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/registry/consulnode"
 )
 
@@ -26,7 +26,7 @@ func (v View) NodeTopic(name string) catalog.Topic {
 
 // derivedName matches what may be a node's ID, or the name that is made up for the node of an
 // instance that names none.
-var derivedName = regexp.MustCompile(`^(?i:ip-)|^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+var derivedName = lazyregexp.New(`^(?i:ip-)|^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
 // NodeTopics returns the topics that [View.Node] and [View.Around] read. The result can grow once
 // the snapshot knows these topics.

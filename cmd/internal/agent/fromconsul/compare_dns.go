@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/dnsserver/answer"
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 )
 
 // resolvers compares the answers of both agents' DNS servers.
@@ -66,7 +66,7 @@ func (r *resolvers) dropUnservedZones(ctx context.Context) (differences []string
 }
 
 // plainName matches the names that resolvers pass on.
-var plainName = regexp.MustCompile(`^([\w-]{1,63}\.)+$`)
+var plainName = lazyregexp.New(`^([\w-]{1,63}\.)+$`)
 
 // compareService compares the names of a service, of its tags and of its nodes.
 func (r *resolvers) compareService(

@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
@@ -23,10 +23,10 @@ const (
 )
 
 var (
-	placeholder = regexp.MustCompile(`<[^>]+>|\S+`)
+	placeholder = lazyregexp.New(`<[^>]+>|\S+`)
 	// plainName matches the names that are offered. Other users choose them, so they must have no
 	// meaning to a shell or a terminal.
-	plainName = regexp.MustCompile(`^[\pL\pN/._:@+=,-]+$`)
+	plainName = lazyregexp.New(`^[\pL\pN/._:@+=,-]+$`)
 )
 
 // A lister returns the names in the cluster that begin with what the user has typed.

@@ -2,15 +2,15 @@ package ctl
 
 import (
 	"maps"
-	"regexp"
 	"strings"
 
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/diagnosis/problem"
 )
 
 // mentionStart matches the text with which a mention begins in a chat system.
-var mentionStart = regexp.MustCompile(`(?i)` + strings.Join([]string{
+var mentionStart = lazyregexp.New(`(?i)` + strings.Join([]string{
 	`<\s*(?:[!@#]|at\b|users/|chat-user)`, // Slack, Discord, Teams and Google Chat
 	`(?:\B|_)@`,                           // Mattermost and Slack; ann@example.com is no mention
 	`@(?:everyone|here|channel|all\b)`,    // Discord finds these even within a word

@@ -10,7 +10,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/base/saturate"
 	"github.com/musterhq/muster/internal/files/atomicfile"
 	"github.com/musterhq/muster/internal/files/vfs"
@@ -159,7 +159,7 @@ func checkDirName(name string) error {
 }
 
 // hostName matches the DNS names that a certificate may contain, including wildcards.
-var hostName = regexp.MustCompile(`^(\*\.)?[A-Za-z0-9_]([A-Za-z0-9_.-]*[A-Za-z0-9_.])?$`)
+var hostName = lazyregexp.New(`^(\*\.)?[A-Za-z0-9_]([A-Za-z0-9_.-]*[A-Za-z0-9_.])?$`)
 
 func (o *options) issueMember(out io.Writer, args []string) error {
 	name, hosts := args[0], args[1:]

@@ -1,21 +1,21 @@
 package registrar
 
 import (
-	"regexp"
 	"slices"
 	"syscall"
 
 	"github.com/musterhq/muster/cmd/internal/support/procinfo"
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 )
 
 // These match the name under which a process runs.
 var (
-	quitServers = regexp.MustCompile(`^(nginx|nginx-debug|openresty|php-fpm[0-9.]*):?$`)
+	quitServers = lazyregexp.New(`^(nginx|nginx-debug|openresty|php-fpm[0-9.]*):?$`)
 	// Only PostgreSQL's children have titles. On SIGINT, one of them writes the final checkpoint.
-	intServers = regexp.MustCompile(`^(postgres|postmaster)$`)
+	intServers = lazyregexp.New(`^(postgres|postmaster)$`)
 	// A relay passes each signal on to its only child.
-	relays = regexp.MustCompile(`^(tini|tini-static|docker-init|dumb-init|catatonit|timeout|sudo)$`)
-	shells = regexp.MustCompile(`^(sh|ash|bash|dash|ksh|zsh)$`)
+	relays = lazyregexp.New(`^(tini|tini-static|docker-init|dumb-init|catatonit|timeout|sudo)$`)
+	shells = lazyregexp.New(`^(sh|ash|bash|dash|ksh|zsh)$`)
 )
 
 // ownSignal returns the signal that p needs for a graceful stop, or 0 if it is no known server.

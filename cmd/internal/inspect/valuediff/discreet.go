@@ -6,10 +6,11 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 )
 
 // The functions in this file describe a change for a log, whose readers may have no right to the
@@ -62,9 +63,9 @@ func ChangedLines(old, now []byte) (d Diff) {
 var (
 	// setting matches "name: value" and "name = value". A name is short, in one case and without
 	// digits, so that a token or a password is not taken for one.
-	setting = regexp.MustCompile(`^(?:- |export )?(?:[a-z_.-]{1,16}|[A-Z_]{1,16})(?::\s+|\s*=\s*)([^=].*)$`)
+	setting = lazyregexp.New(`^(?:- |export )?(?:[a-z_.-]{1,16}|[A-Z_]{1,16})(?::\s+|\s*=\s*)([^=].*)$`)
 	// prose matches a comment of plain words. Any other comment may be a disabled setting.
-	prose = regexp.MustCompile(`^(?:#|//|;) [A-Za-z ,.]*$`)
+	prose = lazyregexp.New(`^(?:#|//|;) [A-Za-z ,.]*$`)
 )
 
 // Quotable returns the parts of a value that an error about it may quote, and a log must not. No

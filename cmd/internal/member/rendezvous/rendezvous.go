@@ -12,7 +12,6 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -23,6 +22,7 @@ import (
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/core/wal"
+	"github.com/musterhq/muster/internal/base/lazyregexp"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/files/vfs"
 )
@@ -118,7 +118,7 @@ func (s *Settings) Meet(ctx context.Context, cfg *server.Config) (leave func(), 
 }
 
 // ports matches what differs between repetitions of a network error.
-var ports = regexp.MustCompile(`:\d+`)
+var ports = lazyregexp.New(`:\d+`)
 
 // await repeats step until it succeeds, and logs what it waits for. The process does not exit
 // meanwhile, because an operator may need to run commands in its container.

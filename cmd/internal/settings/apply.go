@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/cmd/internal/support/calltimeout"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/base/saturate"
 	"github.com/musterhq/muster/sdk"
@@ -60,7 +61,7 @@ func (c Cluster) Apply(ctx context.Context, p *Plan, progress func(done int)) er
 func (c Cluster) persist(ctx context.Context, do func(context.Context) error) error {
 	backoff := retry.Jittered(50*time.Millisecond, time.Second)
 	for deadline := time.Now().Add(saturate.Mul(6, c.Timeout)); ; {
-		attempt, cancel := context.WithTimeout(ctx, c.Timeout)
+		attempt, cancel := calltimeout.Context(ctx, c.Timeout)
 		err := do(attempt)
 		cancel()
 		if !sdk.IsTransient(err) || time.Now().After(deadline) || !backoff.Wait(ctx) {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/cmd/internal/support/calltimeout"
 	"github.com/musterhq/muster/internal/client/rollout"
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
 	"github.com/musterhq/muster/internal/registry"
@@ -335,7 +336,7 @@ func (h *serviceHealth) lastSighting(ctx context.Context, ref registry.Ref) (sig
 func (h *serviceHealth) list(
 	ctx context.Context, revision int64, services ...registry.Ref,
 ) (map[registry.Ref]sighting, error) {
-	ctx, cancel := context.WithTimeout(ctx, h.timeout)
+	ctx, cancel := calltimeout.Context(ctx, h.timeout)
 	defer cancel()
 
 	instances := make(map[registry.Ref]sighting)

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/cmd/internal/support/calltimeout"
 	"github.com/musterhq/muster/cmd/internal/support/connect"
 	"github.com/musterhq/muster/sdk"
 )
@@ -41,6 +42,7 @@ func (g *globals) config(ctx context.Context, v *invocation) (sdk.Config, error)
 		return cfg, wrapFailure(exitArgs, "", err)
 	}
 	cfg.Timeout, cfg.MaxMsgSize, cfg.Dial = g.commandTimeout, g.maxReceiveBytes, g.dialer(endpoints)
+	cfg.Internal.Dial = append(cfg.Internal.Dial, calltimeout.DialOption())
 	cfg.Logger = slog.New(slog.DiscardHandler) // commands report outages themselves
 	if g.debug {
 		cfg.Logger = slog.New(slog.NewTextHandler(v.err, &slog.HandlerOptions{Level: slog.LevelDebug}))

@@ -14,7 +14,7 @@
 //
 //   - A flag overrides its environment variable, where etcdctl reports a conflict.
 //   - Extra arguments and unsupported output formats are rejected before any request is sent.
-//   - Every request is limited by --command-timeout.
+//   - Every request is limited by --command-timeout; a command that makes many may take longer.
 //   - The first line of an error matches etcdctl. A second line suggests a remedy.
 //   - endpoint --cluster and endpoint health do not wait for a quorum.
 //   - move-leader skips members that do not respond.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/musterhq/muster/cmd/internal/support/calltimeout"
 	"github.com/musterhq/muster/internal/diagnosis/problem"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
@@ -12,7 +13,7 @@ import (
 // linkFindings reports the links to other data centres that have stale data or are delaying
 // deletes.
 func (v *invocation) linkFindings(ctx context.Context, timeout time.Duration) ([]finding, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := calltimeout.Context(ctx, timeout)
 	defer cancel()
 	copies, err := linkstate.Copies(ctx, v.client, sdk.WithSerializable())
 	return copyFindings(copies, time.Now()), err

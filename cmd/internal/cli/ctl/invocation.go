@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/cmd/internal/support/calltimeout"
 	"github.com/musterhq/muster/cmd/internal/support/terminal"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/sdk"
@@ -152,11 +153,12 @@ func (v *invocation) open(ctx context.Context) (*sdk.Client, error) {
 	return v.client, nil
 }
 
-// openLimited is like open, and also returns a context that ends after --command-timeout. The time
-// starts only now, because open may ask for a password. A command calls openLimited at most once.
+// openLimited is like open, and also returns a context that ends when its requests have had no answer
+// for --command-timeout. The time starts only now, because open may ask for a password. A command
+// calls openLimited at most once.
 func (v *invocation) openLimited(ctx context.Context) (context.Context, *sdk.Client, error) {
 	client, err := v.open(ctx)
-	ctx, v.cancel = context.WithTimeout(ctx, v.g.commandTimeout)
+	ctx, v.cancel = calltimeout.Context(ctx, v.g.commandTimeout)
 	return ctx, client, err
 }
 
@@ -194,10 +196,18 @@ func invoke[Client, Req, Resp any](
 }
 
 // inParallel calls do for all items at once, and waits for the calls to return.
-func inParallel[T any](items []T, do func(i int, item T)) {
+func inParallel[T any](items []T, do func(i int, item T)) { inParallelUpTo(len(items), items, do) }
+
+// inParallelUpTo is like inParallel, with at most limit calls at a time.
+func inParallelUpTo[T any](limit int, items []T, do func(i int, item T)) {
 	var wg sync.WaitGroup
+	slots := make(chan struct{}, limit)
 	for i, item := range items {
-		wg.Go(func() { do(i, item) })
+		slots <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-slots }()
+			do(i, item)
+		})
 	}
 	wg.Wait()
 }

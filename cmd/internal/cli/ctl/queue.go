@@ -37,7 +37,7 @@ worker dies, the item is delivered to another. An item that fails too often beco
 	return cmd
 }
 
-// withQueue calls fn with the named queue and a context limited by --command-timeout.
+// withQueue calls fn with the named queue and the context of openLimited.
 func (v *invocation) withQueue(ctx context.Context, name string, fn func(context.Context, *queue.Queue) error, opts ...queue.Option) error {
 	ctx, client, err := v.openLimited(ctx)
 	if err != nil {

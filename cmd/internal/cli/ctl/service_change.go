@@ -17,6 +17,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
+// parallelChanges is how many instances a command changes at once. Each takes several round trips.
+const parallelChanges = 16
+
 // overrideFlags holds the flags that describe an operator's override.
 type overrideFlags struct {
 	reason, by string
@@ -84,13 +87,18 @@ func changeCommand(
 		if err != nil {
 			return err
 		}
+		changes, errs := make([]change, len(refs)), make([]error, len(refs))
+		inParallelUpTo(parallelChanges, refs, func(i int, ref registry.Ref) {
+			changes[i], errs[i] = do(changeCtx, client, ref)
+		})
+
 		var r changesResult
 		var changed []registry.Ref
 		var services []string
 		var rev int64
 		var failures []error
 		for i, ref := range refs {
-			c, err := do(changeCtx, client, ref)
+			c, err := changes[i], errs[i]
 			if errors.Is(err, registry.ErrNotRegistered) {
 				err = &failure{code: exitError, text: args[i] + " isn't registered", hint: "'service show' lists a service's instances", cause: err}
 			}

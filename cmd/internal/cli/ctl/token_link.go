@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/cmd/internal/support/calltimeout"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
@@ -78,7 +79,7 @@ func (l *linkTokenFlags) prepare(ctx context.Context, v *invocation, q *enroll.T
 	if err != nil {
 		return "", err
 	}
-	ctx, cancel := context.WithTimeout(ctx, v.g.commandTimeout)
+	ctx, cancel := calltimeout.Context(ctx, v.g.commandTimeout)
 	defer cancel()
 	own, err := l.nameCluster(ctx, v, client)
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 
 // commandTrees returns muster, etcdctl's v2 commands and etcdutl, prepared as Run prepares them.
 func commandTrees() []*cobra.Command {
-	muster, _ := buildCommand([]string{"muster"})
+	muster, _ := buildCommand([]string{"muster"}, wholeTree)
 	muster.InitDefaultCompletionCmd()
 	v2 := ctlv2.Command("ctl", "muster ctl --api 2")
 	v2.Annotations[cobra.CommandDisplayNameAnnotation] = "muster ctl --api 2"

@@ -12,7 +12,7 @@ import (
 
 // adviceFor returns the advice for a command line, without running anything.
 func adviceFor(line string) string {
-	root, args := buildCommand(strings.Fields(line))
+	root, args := buildCommand(strings.Fields(line), wholeTree)
 	help.Visit(root, func(cmd *cobra.Command) { cmd.SetErr(new(strings.Builder)) })
 	_, _ = adviseOnMistake(root, args) // TestMistakesKeepTheirExitCodes checks the error
 	return help.Advice(resolve(root, args).cmd)

@@ -22,7 +22,7 @@ import (
 )
 
 func TestQuotedCommandsExist(t *testing.T) {
-	root, _ := buildCommand([]string{"muster"})
+	root, _ := buildCommand([]string{"muster"}, wholeTree)
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
 
@@ -41,7 +41,7 @@ func TestQuotedCommandsExist(t *testing.T) {
 }
 
 func TestWrongCommandsAreFound(t *testing.T) {
-	root, _ := buildCommand([]string{"muster"})
+	root, _ := buildCommand([]string{"muster"}, wholeTree)
 	for _, text := range []string{
 		"run 'muster sever'",
 		"run `muster ctl member delete {member}`.",

@@ -44,7 +44,7 @@ func offeredFlag(f *pflag.Flag, path string, to compat.Offer) {
 }
 
 func TestReleasedCommandsAndFlagsStay(t *testing.T) {
-	root, _ := buildCommand([]string{"muster"})
+	root, _ := buildCommand([]string{"muster"}, wholeTree)
 	now, implied := compat.Offer{}, compat.Offer{}
 	offered(root, "muster", now, implied)
 	offered(ctlv2.Command("", ""), "muster ctl --api 2", now, implied)

@@ -40,7 +40,7 @@ import (
 // Run executes a command line and returns the exit code: 0 for success, 1 for a failure and 2 for a
 // usage error. An error with an ExitCode method chooses its own code.
 func Run(argv []string) int {
-	root, args := buildCommand(argv)
+	root, args := buildNeeded(argv)
 	cmd, err := adviseOnMistake(root, args)
 	if err == nil {
 		for _, c := range root.Commands() {
@@ -120,10 +120,10 @@ func oneLine(message string) string {
 
 // buildCommand returns the command tree for the program name in argv, and the arguments to pass to
 // it.
-func buildCommand(argv []string) (root *cobra.Command, args []string) {
+func buildCommand(argv []string, want scope) (root *cobra.Command, args []string) {
 	args = argv[1:]
 	if ctl.AsEtcdctl(argv[0]) {
-		return ctlCommand(true, args)
+		return ctlCommand(true, args, want)
 	}
 	if ctl.AsEtcdutl(argv[0]) {
 		return ctl.Etcdutl(), args
@@ -139,7 +139,7 @@ func buildCommand(argv []string) (root *cobra.Command, args []string) {
 	root.SetVersionTemplate(versionText())
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		var unknown *pflag.NotExistError
-		if cmd == root && errors.As(err, &unknown) && ctl.Command().PersistentFlags().Lookup(unknown.GetSpecifiedName()) != nil {
+		if cmd == root && errors.As(err, &unknown) && ctl.GlobalFlags().Lookup(unknown.GetSpecifiedName()) != nil {
 			err = fmt.Errorf("%w: this flag belongs to 'muster ctl'", err)
 		}
 		if cmd.Name() == "agent" && errors.As(err, &unknown) && len(unknown.GetSpecifiedShortnames()) > 1 {
@@ -147,47 +147,81 @@ func buildCommand(argv []string) (root *cobra.Command, args []string) {
 		}
 		return config.Usage(err)
 	})
-	serve := server.Command()
-	addCommands(root, groupMain, serve, agent.Command(), registrarCommand(), demo.Command())
-	addCommands(root, "Operations:", backupCommand(), link.Command(), pkiCommand(), bench.Command())
-	gateway, proxy := agent.GatewayCommand(), agent.GRPCProxyCommand()
-	addCommands(root, "Standalone servers:", agent.DNSCommand(), gateway, proxy)
-	addCommands(root, "Migration:", server.Import(), agent.FromConsulCommand())
-	addCommands(root, groupUtilities, manCommand(), versionCommand())
+	for _, heading := range []string{groupMain, groupOperations, groupServers, groupMigration, groupUtilities} {
+		root.AddGroup(&cobra.Group{ID: heading, Title: heading})
+	}
 	root.SetCompletionCommandGroupID(groupUtilities)
+
+	first := ""
+	if len(args) > 0 {
+		first = args[0]
+	}
+	asEtcd := server.AsEtcd(argv[0]) && first != "ctl"
+	if asEtcd {
+		want = wholeTree // the arguments may name no command
+	}
+	addCommands(root, want.only(first))
 	help.Visit(root, checkArgs)
-	if len(args) > 0 && args[0] == "ctl" {
-		command, rest := ctlCommand(false, args[1:])
-		addCommands(root, groupMain, command)
+	if first == "ctl" {
+		command, rest := ctlCommand(false, args[1:], want)
+		addCommand(root, groupMain, command)
 		return root, append([]string{"ctl"}, rest...)
 	}
-	addCommands(root, groupMain, ctl.Command())
-
-	if server.AsEtcd(argv[0]) {
-		args = etcdArgs(args)
-		agent.UseEtcdDefaults(gateway, proxy)
+	if want == wholeTree {
+		addCommand(root, groupMain, ctl.Command())
 	}
-	if len(args) > 0 && args[0] == serve.Name() {
-		args = append([]string{serve.Name()}, core.SingleDash(args[1:], serve.Flags())...)
+
+	if asEtcd {
+		args = etcdArgs(args)
+		agent.UseEtcdDefaults(child(root, "gateway"), child(root, "grpc-proxy"))
+	}
+	if len(args) > 0 && args[0] == "server" {
+		args = append([]string{"server"}, core.SingleDash(args[1:], child(root, "server").Flags())...)
 	}
 	return root, args
 }
 
 // Headings in the help of muster.
 const (
-	groupMain      = "Main commands:"
-	groupUtilities = "Utilities:"
+	groupMain       = "Main commands:"
+	groupOperations = "Operations:"
+	groupServers    = "Standalone servers:"
+	groupMigration  = "Migration:"
+	groupUtilities  = "Utilities:"
 )
 
-// addCommands adds subcommands to root, which its help lists under the given heading.
-func addCommands(root *cobra.Command, heading string, cmds ...*cobra.Command) {
-	if !root.ContainsGroup(heading) {
-		root.AddGroup(&cobra.Group{ID: heading, Title: heading})
+// addCommands adds the subcommands in only to root, or all except ctl if only is nil.
+func addCommands(root *cobra.Command, only []string) {
+	for _, sub := range []struct {
+		heading, name string
+		build         func() *cobra.Command
+	}{
+		{groupMain, "server", server.Command},
+		{groupMain, "agent", agent.Command},
+		{groupMain, "registrar", registrarCommand},
+		{groupMain, "demo", demo.Command},
+		{groupOperations, "backup", backupCommand},
+		{groupOperations, "link", link.Command},
+		{groupOperations, "pki", pkiCommand},
+		{groupOperations, "bench", bench.Command},
+		{groupServers, "dns", agent.DNSCommand},
+		{groupServers, "gateway", agent.GatewayCommand},
+		{groupServers, "grpc-proxy", agent.GRPCProxyCommand},
+		{groupMigration, "import", server.Import},
+		{groupMigration, "from-consul", agent.FromConsulCommand},
+		{groupUtilities, "man", manCommand},
+		{groupUtilities, "version", versionCommand},
+	} {
+		if only == nil || slices.Contains(only, sub.name) {
+			addCommand(root, sub.heading, sub.build())
+		}
 	}
-	for _, c := range cmds {
-		c.GroupID = heading
-		root.AddCommand(c)
-	}
+}
+
+// addCommand adds a subcommand to root, whose help lists it under the given heading.
+func addCommand(root *cobra.Command, heading string, cmd *cobra.Command) {
+	cmd.GroupID = heading
+	root.AddCommand(cmd)
 }
 
 // etcdArgs converts `etcd --name x` to `muster server --name x`.

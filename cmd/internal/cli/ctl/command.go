@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/cmd/internal/support/help"
 )
@@ -25,15 +27,85 @@ func AsEtcdctl(argv0 string) bool {
 	return strings.TrimSuffix(filepath.Base(argv0), ".exe") == "etcdctl"
 }
 
-// Command returns the "muster ctl" command.
-func Command() *cobra.Command { return newRootCommand("ctl", "muster ctl") }
+// Command returns the "muster ctl" command. If names are given, it has only those subcommands.
+func Command(only ...string) *cobra.Command { return newRootCommand("ctl", "muster ctl", only) }
 
 // Etcdctl returns the same command tree as [Command], as a standalone program named etcdctl.
-func Etcdctl() *cobra.Command { return newRootCommand("etcdctl", "etcdctl") }
+func Etcdctl(only ...string) *cobra.Command { return newRootCommand("etcdctl", "etcdctl", only) }
+
+// GlobalFlags returns a new set of the flags that all subcommands accept.
+func GlobalFlags() *pflag.FlagSet {
+	g := &globals{}
+	g.register(&cobra.Command{})
+	return g.flags
+}
+
+// A subcommand is a command of ctl that has not been built yet.
+type subcommand struct {
+	group, name string
+	build       func(*globals) *cobra.Command
+}
+
+func subcommands() []subcommand {
+	return []subcommand{
+		{groupKV, "get", getCommand},
+		{groupKV, "put", putCommand},
+		{groupKV, "del", delCommand},
+		{groupKV, "txn", txnCommand},
+		{groupKV, "watch", watchCommand},
+		{groupKV, "lease", leaseCommand},
+		{groupKV, "compaction", compactionCommand},
+		{groupKV, "undo", undoCommand},
+		{groupKV, "export", exportCommand},
+		{groupKV, "import", importCommand},
+		{groupKV, "config", configCommand},
+		{groupConcurrency, "lock", lockCommand},
+		{groupConcurrency, "elect", electCommand},
+		{groupConcurrency, "semaphore", semaphoreCommand},
+		{groupConcurrency, "barrier", barrierCommand},
+		{groupConcurrency, "group", groupCommand},
+		{groupConcurrency, "queue", queueCommand},
+		{groupConcurrency, "topic", topicCommand},
+		{groupCluster, "member", memberCommand},
+		{groupCluster, "cluster", clusterCommand},
+		{groupCluster, "endpoint", endpointCommand},
+		{groupCluster, "move-leader", moveLeaderCommand},
+		{groupCluster, "alarm", alarmCommand},
+		{groupCluster, "quota", quotaCommand},
+		{groupCluster, "pki", pkiCommand},
+		{groupCluster, "snapshot", snapshotCommand},
+		{groupCluster, "defrag", defragCommand},
+		{groupCluster, "downgrade", downgradeCommand},
+		{groupCluster, "doctor", doctorCommand},
+		{groupCluster, "history", historyCommand},
+		{groupCluster, "explain", explainCommand},
+		{groupCluster, "top", topCommand},
+		{groupCluster, "console", consoleCommand},
+		{groupCluster, "settings", settingsCommand},
+		{groupCluster, "apply", applyCommand},
+		{groupUsers, "auth", authCommand},
+		{groupUsers, "user", userCommand},
+		{groupUsers, "role", roleCommand},
+		{groupUsers, "token", tokenCommand},
+		{groupUsers, "identity", identityCommand},
+		{groupUsers, "host-group", hostGroupCommand},
+		{groupUsers, "enroll", enrollCommand},
+		{groupUsers, "profile", profileCommand},
+		{groupServices, "service", serviceCommand},
+		{groupServices, "node", nodeCommand},
+		{groupServices, "dc", dcCommand},
+		{groupServices, "dns", dnsCommand},
+		{groupUtility, "make-mirror", makeMirrorCommand},
+		{groupUtility, "check", checkCommand},
+		{groupUtility, "version", versionCommand},
+		{groupUtility, "completion", completionCommand},
+		{groupUtility, "options", optionsCommand},
+	}
+}
 
 // newRootCommand builds the command tree. The path argument is the command name shown in examples,
 // such as "muster ctl".
-func newRootCommand(use, path string) *cobra.Command {
+func newRootCommand(use, path string, only []string) *cobra.Command {
 	g := &globals{}
 	root := &cobra.Command{
 		Use:   use,
@@ -74,25 +146,17 @@ and 143 terminated by a signal.`,
 		&cobra.Group{ID: groupUsers, Title: "Users:"},
 		&cobra.Group{ID: groupUtility, Title: "Utilities:"},
 	)
-	add := func(group string, cmds ...*cobra.Command) {
-		for _, c := range cmds {
-			c.GroupID = group
-			root.AddCommand(c)
-			if group == groupConcurrency {
-				help.Visit(c, func(cmd *cobra.Command) { cmd.PreRunE = g.rejectEmptyName })
-			}
+	for _, sub := range subcommands() {
+		if len(only) > 0 && !slices.Contains(only, sub.name) {
+			continue
+		}
+		c := sub.build(g)
+		c.GroupID = sub.group
+		root.AddCommand(c)
+		if sub.group == groupConcurrency {
+			help.Visit(c, func(cmd *cobra.Command) { cmd.PreRunE = g.rejectEmptyName })
 		}
 	}
-	add(groupKV, getCommand(g), putCommand(g), delCommand(g), txnCommand(g), watchCommand(g), leaseCommand(g), compactionCommand(g),
-		undoCommand(g), exportCommand(g), importCommand(g), configCommand(g))
-	add(groupConcurrency, lockCommand(g), electCommand(g), semaphoreCommand(g), barrierCommand(g), groupCommand(g),
-		queueCommand(g), topicCommand(g))
-	add(groupCluster, memberCommand(g), clusterCommand(g), endpointCommand(g), moveLeaderCommand(g), alarmCommand(g), quotaCommand(g), pkiCommand(g), snapshotCommand(g),
-		defragCommand(g), downgradeCommand(g), doctorCommand(g), historyCommand(g),
-		explainCommand(g), topCommand(g), consoleCommand(g), settingsCommand(g), applyCommand(g))
-	add(groupUsers, authCommand(g), userCommand(g), roleCommand(g), tokenCommand(g), identityCommand(g), hostGroupCommand(g), enrollCommand(g), profileCommand(g))
-	add(groupServices, serviceCommand(g), nodeCommand(g), dcCommand(g), dnsCommand(g))
-	add(groupUtility, makeMirrorCommand(g), checkCommand(g), versionCommand(g), completionCommand(g), optionsCommand(g))
 
 	configureTree(root, g, path)
 	help.Visit(root, g.completeNames)

@@ -40,6 +40,13 @@ const defaultEndpoints = "http://127.0.0.1:2379,http://127.0.0.1:4001"
 
 var outputs = []string{"simple", "extended", "json"}
 
+// GlobalFlags returns a new set of the flags that all subcommands accept.
+func GlobalFlags() *pflag.FlagSet {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	new(globals).register(flags)
+	return flags
+}
+
 func (g *globals) register(f *pflag.FlagSet) {
 	g.flags = f
 	f.StringVar(&g.endpoints, "endpoints", "", "comma-separated member URLs (default "+defaultEndpoints+")")

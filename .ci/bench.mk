@@ -5,9 +5,12 @@
 bench: ## Run the Go benchmarks
 	$(GO) test -run '^$$' -bench . -benchmem $(PKGS)
 
-PARTS ?= light,crowd,crowd-tls,three,idle,idle-three,footprint,plain,secured,million,lists
-bench-etcd: build $(ETCD) ## Compare with etcd 3.7; takes over an hour (PARTS=light,idle)
-	$(BIN)/muster bench compare --etcd $(ETCD) --rounds 5 --parts $(PARTS) $(ARGS)
+PARTS ?= light,crowd,crowd-tls,three,idle,idle-three,footprint,plain,secured,million,lists,ctl
+bench-etcd: build $(ETCD) $(BIN)/etcdctl ## Compare with etcd 3.7; takes over an hour (PARTS=light,idle)
+	$(BIN)/muster bench compare --etcd $(ETCD) --etcdctl $(BIN)/etcdctl --rounds 5 --parts $(PARTS) $(ARGS)
+
+$(BIN)/etcdctl: internal/test/e2e/etcdctl/go.mod
+	$(GO) build -C $(<D) -o "$(abspath $@)" .
 
 bench-dns: build $(COREDNS) ## Compare DNS with CoreDNS
 	$(BIN)/muster bench compare-dns --coredns $(COREDNS) $(ARGS)

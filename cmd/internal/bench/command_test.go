@@ -227,6 +227,7 @@ func TestInvalidFlagsAreUsageErrors(t *testing.T) {
 		{"compare", "--etcd", "/nonesuch"},
 		{"compare", "--etcd", "/bin/sh", "--rounds", "0"},
 		{"compare", "--etcd", "/bin/sh", "-w", "fields"},
+		{"compare", "--etcd", "/bin/sh", "--parts", "ctl", "--etcdctl", "/nonesuch"},
 		{"compare-dns"},
 		{"compare-dns", "--coredns", "/bin/sh", "--rounds", "0"},
 		{"compare-discovery"},
@@ -257,8 +258,8 @@ func TestComparisonOfTheProgramWithItself(t *testing.T) {
 		t.Skip("skipped with -short: needs the muster binary")
 	}
 	dir := t.TempDir()
-	etcd := filepath.Join(dir, "etcd")
-	if err := os.Symlink(program, etcd); err != nil {
+	etcd, etcdctl := filepath.Join(dir, "etcd"), filepath.Join(t.TempDir(), "etcdctl")
+	if err := errors.Join(os.Symlink(program, etcd), os.Symlink(program, etcdctl)); err != nil {
 		t.Fatal(err)
 	}
 	var out, log bytes.Buffer
@@ -267,6 +268,7 @@ func TestComparisonOfTheProgramWithItself(t *testing.T) {
 		size:  sizes{keys: 200, puts: 2000, reads: 2000, keepAlives: 1000, watchPuts: 5, million: 1000, objects: 1000, clients: 10, perLoad: 20 * time.Millisecond, idle: 20 * time.Millisecond},
 		parts: []string{partPlain, partSecured, partMillion, partLists, "light", "crowd", partThree, "idle", "footprint"}, cores: pin(), log: &log, results: measurements{},
 	}
+	c.parts, c.etcdctl, c.size.commands = append(c.parts, partCtl), etcdctl, 1
 	cmd := compareCommand()
 	cmd.SetOut(&out)
 	cmd.SetContext(t.Context())
@@ -275,7 +277,7 @@ func TestComparisonOfTheProgramWithItself(t *testing.T) {
 	}
 	for _, want := range []string{
 		"| put | server CPU a put, µs |", "| linearizable range | server CPU a read, µs |", "| lease keep-alive |", "| watch, 1000 watchers of a key |",
-		"| put over TLS, as a user | server CPU a put, µs |",
+		"| put over TLS, as a user | server CPU a put, µs |", "| ctl get | client CPU a command, ms |",
 		"| put, one client | wake-ups", "| 500 watches", "a new stream each time | p99", "| three members: put", "| an idle member | server CPU", "after a restart, MiB",
 		"resident memory, MiB", "restart after SIGKILL, ms", "restart after SIGTERM, ms", "server CPU of a list streamed, ms", "range limit=100, median, ms", "≤ 0.55", "generator / etcd",
 	} {

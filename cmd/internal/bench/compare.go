@@ -30,6 +30,7 @@ type comparison struct {
 	binaries  map[string]string // executable paths, by kind of server
 	generator string            // path of this executable
 	muster    string            // path of the Muster binary under test
+	etcdctl   string            // path of etcd's client
 	rounds    int
 	quick     bool
 	size      sizes
@@ -47,20 +48,21 @@ type sizes struct {
 	keys, puts, reads, keepAlives, watchPuts int
 	million, objects                         int
 	clients                                  int // maximum number of grpc-go clients
+	commands                                 int // runs of each ctl command
 	settle, perLoad, idle                    time.Duration
 }
 
 func fullSize() sizes {
 	return sizes{
 		keys: 100000, puts: 200000, reads: 300000, keepAlives: 300000, watchPuts: 1000, million: 1000000, objects: 100000,
-		clients: 1000, settle: 30 * time.Second, perLoad: 5 * time.Second, idle: time.Minute,
+		clients: 1000, commands: 25, settle: 30 * time.Second, perLoad: 5 * time.Second, idle: time.Minute,
 	}
 }
 
 func quickSize() sizes {
 	return sizes{
 		keys: 10000, puts: 20000, reads: 30000, keepAlives: 30000, watchPuts: 200, million: 50000, objects: 10000,
-		clients: 1000, settle: 2 * time.Second, perLoad: 1500 * time.Millisecond, idle: 5 * time.Second,
+		clients: 1000, commands: 5, settle: 2 * time.Second, perLoad: 1500 * time.Millisecond, idle: 5 * time.Second,
 	}
 }
 
@@ -89,7 +91,9 @@ Parts with ordinary grpc-go clients:
   three        puts and reads on three members, which share the servers' core
   idle         one idle member
   idle-three   three idle members
-  footprint    memory of idle connections and of 100,000 keys`,
+  footprint    memory of idle connections and of 100,000 keys
+Part with the command-line clients:
+  ctl          CPU time of 'ctl put' and 'ctl get', beside etcdctl's`,
 		Example: "  make bench-etcd\n  muster bench compare --etcd bin/bench-etcd-server -w markdown",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -110,6 +114,7 @@ Parts with ordinary grpc-go clients:
 	}
 	f := cmd.Flags()
 	f.StringVar(&etcd, "etcd", "", "path of the etcd binary, built from cmd/internal/bench/etcdserver")
+	f.StringVar(&c.etcdctl, "etcdctl", "etcdctl", "path of the etcdctl binary, for the part ctl")
 	c.addTo(f)
 	f.StringSliceVar(&c.parts, "parts", []string{partPlain, partSecured, partMillion, partLists}, "groups of benchmarks to run, from the parts listed above")
 	f.DurationVar(&turn, "turn", 0, "duration of each load with grpc-go clients (default 5s)")
@@ -156,6 +161,9 @@ func (c *comparison) validate() error {
 			return usagef("--%s: %w", kind, err)
 		}
 	}
+	if _, err := exec.LookPath(c.etcdctl); err != nil && slices.Contains(c.parts, partCtl) {
+		return usagef("--etcdctl: %w", err)
+	}
 	return nil
 }
 
@@ -164,11 +172,13 @@ const (
 	partPlain, partSecured, partMillion, partLists = "plain", "secured", "million", "lists"
 	partThree, partIdleThree                       = "three", "idle-three"
 	partCrowdTLS                                   = "crowd-tls"
+	partCtl                                        = "ctl"
 )
 
 var parts = map[string]func(context.Context, *run) error{
 	partPlain: hotLoads, partSecured: securedLoads, partMillion: millionKeys, partLists: lists, partCrowdTLS: securedCrowdLoads,
 	"light": lightLoads, "crowd": crowdLoads, partThree: threeLoads, "idle": idleLoad, partIdleThree: idleLoad, "footprint": footprint,
+	partCtl: commandCosts,
 }
 
 // run measures all rounds and prints the results, even after an error or an interrupt.
@@ -200,14 +210,14 @@ func (c *comparison) measure(ctx context.Context) error {
 
 // environment returns the heading lines that describe the servers and the setup.
 func (c *comparison) environment() []string {
+	programs := [][]string{{c.binaries[kindEtcd], "--version"}, {c.binaries[kindMuster], "version"}}
+	if slices.Contains(c.parts, partCtl) {
+		programs = append(programs, []string{c.etcdctl, "version"})
+	}
 	var lines []string
-	for _, kind := range []string{kindEtcd, kindMuster} {
-		args := []string{"--version"}
-		if kind == kindMuster {
-			args = []string{"version"}
-		}
+	for _, args := range programs {
 		// A missing version must not prevent printing the results.
-		out, _ := exec.Command(c.binaries[kind], args...).Output()
+		out, _ := exec.Command(args[0], args[1:]...).Output()
 		first, _, _ := strings.Cut(string(out), "\n")
 		lines = append(lines, first)
 	}

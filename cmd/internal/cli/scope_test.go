@@ -80,6 +80,6 @@ func TestInitializersAllocateLittle(t *testing.T) {
 		}
 	}
 	if own == 0 || own > ownLimit || total > totalLimit {
-		t.Errorf("initializers allocate %d bytes, %d in Muster; want at most %d and %d", total, own, totalLimit, ownLimit)
+		t.Errorf("got %d bytes at start, %d in Muster; want at most %d and %d", total, own, totalLimit, ownLimit)
 	}
 }

@@ -93,7 +93,8 @@ func TestCommandTimeoutLimitsEachRequest(t *testing.T) {
 	if items.Count != requests*perRequest || len(writes) > requests {
 		t.Errorf("got %d items in %d writes, want %d in %d", items.Count, len(writes), requests*perRequest, requests)
 	}
-	if deregister.wait(); strings.Contains(deregister.err.String(), "deadline") {
+	deregister.wait()
+	if strings.Contains(deregister.err.String(), "deadline") {
 		t.Errorf("service deregister timed out: %s", deregister.err)
 	}
 	for _, r := range stopped {

@@ -35,6 +35,7 @@ func isCtl(argv []string) bool {
 func useOneProcessor() {
 	if os.Getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(1)
-		time.AfterFunc(duration, runtime.SetDefaultGOMAXPROCS)
+		// Without the closure, this would be a system goroutine, for which synctest does not wait.
+		time.AfterFunc(duration, func() { runtime.SetDefaultGOMAXPROCS() })
 	}
 }

@@ -25,8 +25,8 @@
 // with two exceptions. Only one goroutine at a time may call a stream's Next or Poll, and only the
 // applier may call Notify and Reset.
 //
-// Lock order: Hub.mu before Stream.mu. Hub.mu guards the hub's revision and which watchers are in
-// the index. Stream.mu guards the stream's queue and watcher table. Neither lock is held while
+// Lock order: Hub.closeTurn, Hub.mu, Stream.mu. Hub.mu guards the hub's revision and which watchers
+// are in the index. Stream.mu guards the stream's queue and watcher table. No lock is held while
 // history is read, during I/O or during a wait, so Notify never waits for a client.
 //
 // # Moving between synced and behind

@@ -73,6 +73,10 @@ type Hub struct {
 
 	rev atomic.Int64 // written under mu
 
+	// closeTurn lets one closing stream at a time compete for mu. When a connection with many
+	// streams ends, the applier would otherwise wait behind a batch of each.
+	closeTurn chan struct{}
+
 	mu struct {
 		sync.Mutex
 		synced   group
@@ -106,6 +110,7 @@ func NewHub(rev int64, view func() *mvcc.View, cfg Config) *Hub {
 		historyBudget: cfg.StreamBudget / 4,
 		liveBudget:    cfg.StreamBudget - cfg.StreamBudget/4,
 		maxWatchers:   cfg.MaxWatchers,
+		closeTurn:     make(chan struct{}, 1),
 	}
 	h.rev.Store(rev)
 	return h

@@ -496,6 +496,7 @@ func (s *Stream) Close() {
 	s.mu.Unlock()
 
 	for part := range slices.Chunk(watchers, lockBatch) {
+		h.closeTurn <- struct{}{}
 		h.mu.Lock()
 		s.mu.Lock()
 		for _, w := range part {
@@ -503,6 +504,7 @@ func (s *Stream) Close() {
 		}
 		s.mu.Unlock()
 		h.mu.Unlock()
+		<-h.closeTurn
 	}
 	h.mu.Lock()
 	last := len(h.mu.streams) - 1

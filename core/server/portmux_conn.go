@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/core/access"
@@ -23,6 +24,7 @@ type clientConn struct {
 	host   netip.Addr
 	client *access.Conn // the wrapper that a server reads from; nil until the protocol is known
 	closed sync.Once
+	growth atomic.Pointer[time.Timer] // runs while the connection counts in memoryGuard.growing
 	// leaveTurn is set only during the TLS handshake, when a single goroutine uses the connection.
 	leaveTurn func()
 	// admittedUntil is when input must be admitted again. It is zero until a server owns the connection.
@@ -61,7 +63,13 @@ func (c *clientConn) reject(reason string) {
 
 func (c *clientConn) Close() error {
 	err := c.Conn.Close()
-	c.closed.Do(func() { c.mux.releaseSlot(c.host) })
+	c.closed.Do(func() {
+		c.mux.releaseSlot(c.host)
+		// Otherwise a refused client that keeps reconnecting would make all new connections wait.
+		if growth := c.growth.Load(); growth != nil && growth.Stop() {
+			c.mux.memory.growing.Add(-1)
+		}
+	})
 	return err
 }
 

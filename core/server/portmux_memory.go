@@ -40,7 +40,7 @@ var errNoMemory = errors.New("the member has no memory for more connections: " +
 type memoryGuard struct {
 	limit   int64        // the memory of the host or container
 	perConn int64        // what each connection needs beyond the live memory
-	growing atomic.Int64 // the connections of the last growthTime
+	growing atomic.Int64 // the open connections of the last growthTime
 
 	mu        sync.Mutex
 	refused   map[netip.Addr]time.Time // at most overload.Hosts
@@ -86,7 +86,7 @@ func (c *clientConn) awaitMemory(ctx context.Context) error {
 		expected := min(g.growing.Load(), int64(conns)) * connGrowth
 		if g.leaves(conns, handshakeReserve+expected) {
 			g.growing.Add(1)
-			time.AfterFunc(growthTime, func() { g.growing.Add(-1) })
+			c.growth.Store(time.AfterFunc(growthTime, func() { g.growing.Add(-1) }))
 			break
 		}
 		if err := g.admit(c.host, conns, handshakeReserve); err != nil {

@@ -54,6 +54,28 @@ func TestConnectionsAreRefusedOnlyWhileMemoryIsShort(t *testing.T) {
 	}
 }
 
+func TestClosedConnectionsDoNotDelayNewOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const open = 40_000 // their expected growth dwarfs the memory of other tests
+		m := newPortMux(slog.New(slog.DiscardHandler), 2*open, nil, nil, nil)
+		for range open {
+			m.slots <- struct{}{}
+		}
+		m.memory.limit = m.memory.used(open) + handshakeReserve + open*connGrowth/2
+		conn, _ := net.Pipe()
+		began := time.Now()
+		for range open {
+			c := &clientConn{sniffed: sniffed{Conn: toLoopback{conn}}, mux: m, host: netip.MustParseAddr("10.0.0.1")}
+			if err := errors.Join(c.admit(), c.awaitMemory(t.Context()), c.Close()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if waited := time.Since(began); waited > 0 {
+			t.Errorf("the connections waited for %v", waited)
+		}
+	})
+}
+
 func TestAHandshakeWaitsForAStartingMemberWithoutItsTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newPortMux(slog.New(slog.DiscardHandler), 1, nil, nil, nil)

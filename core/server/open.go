@@ -225,7 +225,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 		return nil, err
 	}
 
-	if err := registry.Register(memoryCollector{s.cfg.memory}); err != nil {
+	if err := registry.Register(memoryCollector{s.cfg.memory, s.isMemoryFull}); err != nil {
 		return nil, fmt.Errorf("cannot register the memory metrics: %w", err)
 	}
 	if err := s.startCompaction(registry); err != nil {

@@ -113,6 +113,7 @@ func (a *API) localHealth() *health {
 	h.Vitals.History, h.Vitals.Retention = v.KV.HistoryBytes(), a.member.Retention()
 	h.Vitals.Compacted = v.KV.CompactRev() > 0
 	h.Vitals.MemoryUsed, h.Vitals.MemoryLimit, h.Vitals.Capacity = a.member.Memory()
+	h.Vitals.MemoryFull = a.member.IsMemoryFull()
 	h.Vitals.DiskFree, h.Vitals.DiskSize = a.member.Disk()
 	h.Vitals.VolumeCapacity = a.member.VolumeCapacity()
 	if err := a.member.History.Err(); err != nil {

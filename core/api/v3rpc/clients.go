@@ -93,12 +93,16 @@ func (s *Server) HoldRequest(q *http.Request, route string) (release func(), err
 	return nil, waitError{watch.ErrNoRoom}
 }
 
-// isVital reports whether a request for the given path renews a lease or monitors the member. A
+// isVital reports whether a request for the given path renews a lease or examines the member. A
 // refused health check would get the member restarted, which moves its overload to the others.
 func isVital(path string) bool {
 	switch first, _, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/"); first {
-	case "health", "livez", "readyz", "metrics":
+	case "health", "livez", "readyz", "metrics", "version":
 		return true
+	}
+	switch path {
+	case "/v1/inspect/problems", "/v1/inspect/overview", "/v1/inspect/whoami", "/v1/inspect/top":
+		return true // for doctor and its remedies
 	}
 	return strings.HasSuffix(path, "/keepalive") || strings.HasSuffix(path, "/renew") ||
 		strings.HasPrefix(path, "/v1/session/renew/")

@@ -100,7 +100,10 @@ func TestAMemberFullOfSmallProgramsServesHealthChecksAndRenewals(t *testing.T) {
 			t.Fatal("no program was refused")
 		}
 	}
-	for _, path := range []string{"/health", "/livez", "/readyz/data_corruption", "/metrics", "/v3/lease/keepalive"} {
+	for _, path := range []string{
+		"/health", "/livez", "/readyz/data_corruption", "/metrics", "/version", "/v3/lease/keepalive",
+		"/v1/inspect/problems", "/v1/inspect/overview", "/v1/inspect/whoami", "/v1/inspect/top",
+	} {
 		if err := hold("probe", path); err != nil {
 			t.Errorf("%s: %v", path, err)
 		}

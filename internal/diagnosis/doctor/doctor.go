@@ -24,6 +24,7 @@
 //
 // A member's capacity is the largest store that fits its memory. These conditions are troubles:
 //
+//   - A member refuses some clients for lack of memory.
 //   - A member uses three quarters of its memory or of GOMEMLIMIT, not counting garbage.
 //   - The store is more than an eighth above a member's capacity, so that a snapshot from the
 //     leader may not fit. With the retention "auto", only live data counts.
@@ -115,6 +116,8 @@ type Vitals struct {
 	MemoryUsed  int64 `json:"memory_used,omitempty"`
 	MemoryLimit int64 `json:"memory_limit,omitempty"`
 	Capacity    int64 `json:"capacity,omitempty"`
+	// MemoryFull is set while the member refuses some clients for lack of memory.
+	MemoryFull bool `json:"memory_full,omitempty"`
 	// VolumeCapacity is the size of the largest store that fits the member's volume, or 0 if that
 	// is unknown, as it is to "muster ctl doctor".
 	VolumeCapacity int64 `json:"volume_capacity,omitempty"`

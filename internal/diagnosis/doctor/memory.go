@@ -50,13 +50,13 @@ func (e *Exam) smallest() (smallest *Member) {
 	return smallest
 }
 
-// checkMemory reports each member that nears its memory, or that may not survive receiving its store
-// from the leader.
+// checkMemory reports each member that refuses clients for lack of memory, that nears its memory, or
+// that may not survive receiving its store from the leader.
 func (e *Exam) checkMemory(add report) {
 	for _, m := range e.measured() {
 		v := m.Vitals
 		used, live, kept := e.storeSizes(m)
-		if !fills(v.MemoryUsed, v.MemoryLimit) && !exceeds(kept, v.Capacity) {
+		if !v.MemoryFull && !fills(v.MemoryUsed, v.MemoryLimit) && !exceeds(kept, v.Capacity) {
 			continue
 		}
 
@@ -64,7 +64,11 @@ func (e *Exam) checkMemory(add report) {
 		args := []any{
 			"member", m.name(), "limit", phrase.BinaryBytes(v.MemoryLimit), "needed", memoryFor(kept, v.MemoryUsed),
 		}
-		if !exceeds(kept, room) {
+		switch storeFits := !exceeds(kept, room); {
+		case storeFits && v.MemoryFull:
+			add("memory_full", "member", m.name(), "needed", memoryFor(kept, max(v.MemoryUsed, v.MemoryLimit)))
+			continue
+		case storeFits:
 			add("memory_clients", append(args, "used", phrase.BinaryBytes(v.MemoryUsed))...)
 			continue
 		}

@@ -33,11 +33,14 @@ func stored(limit, live, history int64, more ...fault) fault {
 func TestMemoryWarningsNameTheMemberAndTheCause(t *testing.T) {
 	auto, hourly := retains("abc", "auto"), retains("abc", "1h0m0s")
 	compacted := on("abc", func(m *Member) { m.Vitals.Compacted = true })
+	full := on("c", func(m *Member) { m.Vitals.MemoryFull = true })
 	const outgrown = "memory_history(143 MiB|512 MiB|2 MiB|c|768 MiB|128 MiB)"
 
 	rules{
 		"below three quarters":   {stored(128, 2, 0, uses("c", 383)), ""},
 		"many clients":           {stored(128, 2, 0, uses("c", 384)), "memory_clients(512 MiB|c|768 MiB|384 MiB)"},
+		"refused clients":        {stored(128, 2, 0, uses("c", 200), full), "memory_full(c|1 GiB)"},
+		"many refused clients":   {stored(128, 2, 0, uses("c", 450), full), "memory_full(c|1 GiB)"},
 		"unknown memory":         {stored(2048, 2, 900, memory("abc", 0), uses("abc", 999)), ""},
 		"a full new cluster":     {stored(128, 136, 0, auto), "quota_live(0 B|143 MB|106|134 MB|auto)"},
 		"auto with full history": {stored(2048, 140, 16, auto), ""},
@@ -47,6 +50,7 @@ func TestMemoryWarningsNameTheMemberAndTheCause(t *testing.T) {
 		"half of the quota too":  {stored(128, 2, 62), "quota_history(65 MB|2.1 MB|50|134 MB|0)"},
 		"mostly live data":       {stored(2048, 60, 40), ""},
 		"too much history":       {stored(2048, 2, 143), outgrown},
+		"history takes the room": {stored(2048, 2, 143, full), outgrown},
 		"a client compacts":      {stored(2048, 2, 93, compacted), ""},
 		"compacted long ago":     {stored(2048, 2, 94, compacted), "uncompacted(94 MiB|2 MiB|c|128 MiB)"},
 		"compacted too rarely":   {stored(2048, 2, 143, compacted), outgrown},

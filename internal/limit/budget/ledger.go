@@ -1,6 +1,7 @@
 package budget
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 )
@@ -19,6 +20,7 @@ type Ledger struct {
 	mu       sync.Mutex // guards the fields below
 	used     int64
 	accounts map[string]int64
+	refusing bool // set by a refusal, until an eighth of the limit is free
 }
 
 // Unbounded is an account that a Ledger limits only by the process's memory.
@@ -54,6 +56,7 @@ func (l *Ledger) take(account string, n int64) bool {
 		// The ledger may exceed its limit by a quarter. One account may take at most half of what
 		// remains of this extra quarter, so that some is left for other accounts.
 		if held+n > min(l.limit/accounts, l.limit+l.limit/4-after) {
+			l.refusing = true
 			return false
 		}
 	}
@@ -68,6 +71,21 @@ func (l *Ledger) release(account string, n int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.add(account, -n)
+	l.refusing = l.refusing && l.used > l.limit-l.limit/8
+}
+
+func (l *Ledger) isRefusing() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.refusing
+}
+
+// IsRefusing reports whether a Tab has been refused memory, and the shortage has not ended since.
+func (b *Budget) IsRefusing() bool {
+	b.mu.Lock()
+	ledgers := b.ledgers
+	b.mu.Unlock()
+	return b.tally != nil && b.tally.isRefusing() || slices.ContainsFunc(ledgers, (*Ledger).isRefusing)
 }
 
 func (l *Ledger) add(account string, n int64) {

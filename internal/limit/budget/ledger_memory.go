@@ -67,6 +67,8 @@ type tally struct {
 	spared  int64 // the part of held that was granted by the table's last row
 	clients map[Client]int64
 	conns   map[string]int64
+	// refusing is set by a refusal, until there is room for all clients and a margin.
+	refusing bool
 
 	rest               int64 // the memory outside Tabs
 	moved              int64 // bytes taken and released since the last sample
@@ -101,6 +103,7 @@ func (t *tally) take(c Client, n int64) (spared int64, ok bool) {
 		reserve, spare := t.rankLocked(c, n, free)
 		if free < reserve {
 			if t.spared+n > spare {
+				t.refusing = true
 				t.collectLocked()
 				return 0, false
 			}
@@ -139,7 +142,20 @@ func (t *tally) release(c Client, n, spared int64) {
 	t.refreshLocked(n)
 	t.spared -= spared
 	t.addLocked(c, -n)
+	t.settleRefusalLocked()
 }
+
+func (t *tally) isRefusing() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.refreshLocked(0)
+	if t.settleRefusalLocked(); t.refusing {
+		t.collectLocked()
+	}
+	return t.refusing
+}
+
+func (t *tally) settleRefusalLocked() { t.refusing = t.refusing && t.freeLocked() < 96*t.unit }
 
 func (t *tally) addLocked(c Client, n int64) {
 	t.held += n

@@ -58,6 +58,36 @@ func TestALeakLeavesMemoryForOtherClients(t *testing.T) {
 	}
 }
 
+func TestAShortageLastsFromTheFirstRefusalUntilThereIsRoom(t *testing.T) {
+	small, openInSmall := smallProcess(20 << 20)
+	pooled := New(3 << 20)
+	pool := pooled.NewLedger(10 << 20)
+	for b, open := range map[*Budget]func(Client) (*Tab, bool){
+		small: openInSmall,
+		pooled: func(Client) (*Tab, bool) {
+			tab := pool.Open(NewAllowance(0), func() string { return "user" })
+			return tab, tab.Take(streamBytes)
+		},
+	} {
+		var tabs []*Tab
+		for tab, ok := open(Client{Conn: "a"}); ok; tab, ok = open(Client{Conn: "a"}) {
+			if tabs = append(tabs, tab); b.IsRefusing() {
+				t.Fatalf("a shortage after %d streams, although none was refused", len(tabs))
+			}
+		}
+		tabs[0].Close()
+		if !b.IsRefusing() {
+			t.Errorf("no shortage with room for one of %d streams", len(tabs))
+		}
+		for _, tab := range tabs[:len(tabs)/4] {
+			tab.Close()
+		}
+		if b.IsRefusing() {
+			t.Errorf("a shortage after a quarter of %d streams have ended", len(tabs))
+		}
+	}
+}
+
 func TestALeakOverManyConnectionsLeavesMemoryForTheSidecarsOfAHost(t *testing.T) {
 	_, open := smallProcess(20 << 20)
 	for n := range 60_000 {

@@ -182,6 +182,7 @@ func computeVitals(before, after metrics) *doctor.Vitals {
 		Compacted:   after.value("etcd_debugging_mvcc_compact_revision") > 0,
 		MemoryUsed:  int64(after.value("muster_server_memory_used_bytes")),
 		MemoryLimit: int64(after.value("muster_server_memory_limit_bytes")),
+		MemoryFull:  after.value("muster_server_memory_full") > 0,
 		Capacity:    int64(after.value("muster_server_store_capacity_bytes")),
 
 		ClusterLevel: int(after.value("muster_cluster_feature_level")),

@@ -3,11 +3,14 @@ package e2e
 import (
 	"bufio"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"net/http"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -31,17 +34,19 @@ var leaks = flag.Bool("leaks", false, "overload members that have 256 MiB with s
 type leak struct {
 	ctx         context.Context
 	addr, token string
-	held        atomic.Int64
+	tried, held atomic.Int64
 }
 
-// repeat calls open n times, a few at once, and counts the successes.
-func (l *leak) repeat(n int, open func(i int) bool) {
-	var next atomic.Int64
+// leakTries is the most that a leak tries.
+const leakTries = 100_000
+
+// repeat calls open, a few at once, until it has tried ten times what the member has accepted.
+func (l *leak) repeat(open func(i int) bool) {
 	var workers sync.WaitGroup
 	for range 32 {
 		workers.Go(func() {
-			for i := int(next.Add(1)); i <= n; i = int(next.Add(1)) {
-				if open(i) {
+			for l.tried.Load() < min(10*max(l.held.Load(), 100), leakTries) {
+				if open(int(l.tried.Add(1))) {
 					l.held.Add(1)
 				}
 			}
@@ -50,8 +55,8 @@ func (l *leak) repeat(n int, open func(i int) bool) {
 	workers.Wait()
 }
 
-// overGRPC spreads n calls of open over the given number of connections.
-func (l *leak) overGRPC(t *testing.T, conns, n int, open func(context.Context, *grpc.ClientConn) bool) {
+// overGRPC fills the given number of connections in turn, with each calls of open.
+func (l *leak) overGRPC(t *testing.T, conns, each int, open func(context.Context, *grpc.ClientConn) bool) {
 	plain := grpc.WithTransportCredentials(insecure.NewCredentials())
 	all := make([]*grpc.ClientConn, conns)
 	for i := range all {
@@ -59,29 +64,60 @@ func (l *leak) overGRPC(t *testing.T, conns, n int, open func(context.Context, *
 		context.AfterFunc(l.ctx, func() { _ = all[i].Close() })
 	}
 	ctx := metadata.AppendToOutgoingContext(l.ctx, "token", l.token)
-	l.repeat(n, func(i int) (held bool) {
+	l.repeat(func(i int) (held bool) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer func() {
 			if !held {
 				cancel()
 			}
 		}()
-		return open(ctx, all[(i-1)*conns/n])
+		return open(ctx, all[i/each%conns])
 	})
 }
 
-// overHTTP sends n requests, each on its own connection. The path has a verb for a number.
-func (l *leak) overHTTP(n int, method, path, body string) {
-	l.repeat(n, func(i int) bool {
+// dialFromAfar connects from another address than the operator's, whose first connections a full
+// member still accepts.
+func dialFromAfar(ctx context.Context, addr string) (net.Conn, error) {
+	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, byte(2+rand.N(8)))}}
+	return d.DialContext(ctx, "tcp", addr)
+}
+
+// idleGRPC leaves each connection open after one call.
+func (l *leak) idleGRPC() {
+	ctx := metadata.AppendToOutgoingContext(l.ctx, "token", l.token)
+	l.repeat(func(int) bool {
+		conn, err := grpc.NewClient("passthrough:///"+l.addr, grpc.WithContextDialer(dialFromAfar),
+			grpc.WithTransportCredentials(insecure.NewCredentials()),
+			grpc.WithReadBufferSize(0), grpc.WithWriteBufferSize(0))
+		if err != nil {
+			return false
+		}
+		q := &pb.RangeRequest{Key: []byte("idle"), Serializable: true}
+		if _, err := pb.NewKVClient(conn).Range(ctx, q); err != nil {
+			_ = conn.Close()
+			return false
+		}
+		context.AfterFunc(l.ctx, func() { _ = conn.Close() })
+		return true
+	})
+}
+
+// overHTTP sends each request on its own connection. The path has a verb for a number.
+func (l *leak) overHTTP(t *testing.T, method, path, body string) {
+	l.repeat(func(i int) bool {
 		conn, err := new(net.Dialer).DialContext(l.ctx, "tcp", l.addr)
 		if err != nil {
 			return false
 		}
+		_ = conn.SetDeadline(time.Now().Add(20 * time.Second)) // TCP supports deadlines
 		_, _ = fmt.Fprintf(conn, "%s %s HTTP/1.1\r\nHost: localhost\r\nAuthorization: %s\r\n"+
 			"Accept: text/event-stream\r\nContent-Length: %d\r\n\r\n%s",
 			method, fmt.Sprintf(path, i), l.token, len(body), body) // reading reports a failure
 		// A refused event stream has status 200 too, but its connection ends.
 		r, err := http.ReadResponse(bufio.NewReaderSize(conn, 256), nil)
+		if errors.Is(err, os.ErrDeadlineExceeded) && l.tried.Swap(leakTries) < leakTries {
+			t.Errorf("request %d was neither served nor refused", i)
+		}
 		if err != nil || r.StatusCode != http.StatusOK || r.Close {
 			_ = conn.Close()
 			return false
@@ -113,19 +149,18 @@ func leakObserver(ctx context.Context, conn *grpc.ClientConn) bool {
 	return err == nil
 }
 
-// leakShapes each try at least ten times what fits.
 var leakShapes = []struct {
-	name  string
-	tries int
-	run   func(t *testing.T, l *leak, n int)
+	name string
+	run  func(t *testing.T, l *leak)
 }{
-	{"watches", 75_000, func(t *testing.T, l *leak, n int) { l.overGRPC(t, 1, n, leakWatch) }},
-	{"connections", 75_000, func(t *testing.T, l *leak, n int) { l.overGRPC(t, 2000, n, leakWatch) }},
-	{"observers", 30_000, func(t *testing.T, l *leak, n int) { l.overGRPC(t, 10, n, leakObserver) }},
-	{"gateway", 25_000, func(_ *testing.T, l *leak, n int) {
-		l.overHTTP(n, http.MethodPost, "/v3/watch?n=%d", `{"create_request":{"key":"aWRsZQ=="}}`)
+	{"watches", func(t *testing.T, l *leak) { l.overGRPC(t, 1, 1, leakWatch) }},
+	{"connections", func(t *testing.T, l *leak) { l.overGRPC(t, 2000, 37, leakWatch) }},
+	{"observers", func(t *testing.T, l *leak) { l.overGRPC(t, 10, 3000, leakObserver) }},
+	{"gateway", func(t *testing.T, l *leak) {
+		l.overHTTP(t, http.MethodPost, "/v3/watch?n=%d", `{"create_request":{"key":"aWRsZQ=="}}`)
 	}},
-	{"events", 40_000, func(_ *testing.T, l *leak, n int) { l.overHTTP(n, http.MethodGet, "/v1/services/s%d", "") }},
+	{"events", func(t *testing.T, l *leak) { l.overHTTP(t, http.MethodGet, "/v1/services/s%d", "") }},
+	{"idle", func(_ *testing.T, l *leak) { l.idleGRPC() }},
 }
 
 func TestLeaksLeaveSmallMembersAlive(t *testing.T) {
@@ -136,7 +171,7 @@ func TestLeaksLeaveSmallMembersAlive(t *testing.T) {
 	t.Run("root", func(t *testing.T) { surviveLeaks(t, "root", "p") })
 }
 
-// surviveLeaks sends each shape to the next member. All clients have the same user and address.
+// surviveLeaks sends each shape to the next member. All clients have the same user.
 func surviveLeaks(t *testing.T, user, password string) {
 	c := cluster.New(t, muster, host, 3, "--heartbeat-interval=100", "--election-timeout=1000")
 	var memories []*cgroup.Memory
@@ -156,6 +191,7 @@ func surviveLeaks(t *testing.T, user, password string) {
 	client := must[*sdk.Client](t)(sdk.Open(t.Context(), cfg))
 	defer client.Close()
 	session := must[*sdk.Session](t)(sdk.NewSession(t.Context(), client, sdk.WithTTL(10*time.Second)))
+	defer session.Close(t.Context())
 	leader := must[*election.Leadership](t)(election.New(session, "leader").Campaign(t.Context(), nil))
 	must[sdk.PutResult](t)(client.Put(t.Context(), "observed/1", nil))
 
@@ -167,10 +203,10 @@ func surviveLeaks(t *testing.T, user, password string) {
 			if user != "" {
 				l.token, ctl = logInOverHTTP(t, m.Client, user, password), append(ctl, "--user="+user+":"+password)
 			}
-			shape.run(t, l, shape.tries)
+			shape.run(t, l)
 			peak := must[int64](t)(memories[i%len(memories)].TakePeak())
-			t.Logf("%d of %d are held; the peak is %d MiB", l.held.Load(), shape.tries, peak>>20)
-			if held := int(l.held.Load()); held < 1000 || held > shape.tries/10 {
+			t.Logf("%d of %d are held; the peak is %d MiB", l.held.Load(), l.tried.Load(), peak>>20)
+			if held := int(l.held.Load()); held < 1000 || held > leakTries/10 {
 				t.Error("want at least 1000, and at most a tenth")
 			}
 
@@ -178,8 +214,8 @@ func surviveLeaks(t *testing.T, user, password string) {
 				t.Errorf("another program gets no lock: %s", r.stderr)
 			}
 			r := runProgram(t, nil, "", muster, append(ctl, "doctor")...)
-			if !strings.Contains(r.stdout, "3 members") && !strings.Contains(r.stdout, "may run out of memory") {
-				t.Errorf("doctor does not see the cluster: %s%s", r.stdout, r.stderr)
+			if !strings.Contains(r.stdout, m.Name+" refuses new watches") || strings.Contains(r.stdout, "not checked") {
+				t.Errorf("doctor must make all checks, and name the full member: %s%s", r.stdout, r.stderr)
 			}
 			for n, m := range c.Members {
 				if m.Process.Ended() || must[int64](t)(memories[n].CountOOMKills()) > 0 {

@@ -37,7 +37,7 @@ func TestAppendAndSyncDoNotAllocate(t *testing.T) {
 }
 
 func BenchmarkAppendSync(b *testing.B) {
-	for _, n := range []int{1, 16, 256} {
+	for _, n := range []int{1, 16, 64, 256, 4096} {
 		for _, nosync := range []bool{false, true} {
 			b.Run(fmt.Sprintf("entries=%d/nosync=%v", n, nosync), func(b *testing.B) {
 				cfg := wal.Config{FS: vfs.OS(), Dir: filepath.Join(b.TempDir(), "wal"), NoSync: nosync}

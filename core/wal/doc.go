@@ -56,8 +56,9 @@
 // # Contract
 //
 // A Log is not safe for concurrent use. Append buffers data, and Sync stores the buffer with one
-// write and one fdatasync. The first failed write or sync is permanent: every later call returns
-// ErrFailed, and the process should exit.
+// write and one fdatasync. While batches are small, it now and then also writes zeros ahead of them
+// (zero.go). The first failed write or sync is permanent: every later call returns ErrFailed, and
+// the process should exit.
 //
 // Entries are contiguous, and the hard state is the last one appended. Every segment except the
 // last is durable up to the offset in its successor's header.

@@ -367,9 +367,9 @@ func (h header) wasCut(size, end, next int64) bool {
 
 // trimZeros returns b without its trailing zeros, skipping a block at a time where possible.
 func trimZeros(b []byte) []byte {
-	var zeros [4096]byte
-	for bytes.HasSuffix(b, zeros[:]) {
-		b = b[:len(b)-len(zeros)]
+	const block = 4096
+	for bytes.HasSuffix(b, zeros[:block]) {
+		b = b[:len(b)-block]
 	}
 	return bytes.TrimRight(b, "\x00")
 }

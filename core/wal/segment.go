@@ -232,7 +232,7 @@ func (l *Log) beginSegment(h header, payloads [][]byte, room int64) error {
 	l.segs = append(l.segs, seg)
 	l.index.begin(seg, end)
 	l.file, l.crc = f, crcSeed(seg.salt, seg.seq)
-	l.off, l.synced = end, end
+	l.off, l.synced, l.zeroed = end, end, end
 	return nil
 }
 

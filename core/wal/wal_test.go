@@ -287,6 +287,8 @@ func TestOneBatchIsOneWriteAndOneSync(t *testing.T) {
 	cfg.OnWrite = func(_ time.Duration, n int) { writes, bytes = writes+1, bytes+n }
 	l, err := wal.Create(cfg, md, wal.Position{})
 	must.Do(t, err)
+	must.Do(t, l.Append(hardState(1, 1, 0), nil), l.Sync()) // this one also writes zeros
+	syncs, writes, bytes = 0, 0, 0
 	ops := fault.Ops()
 	for i := uint64(1); i <= 10; i++ {
 		must.Do(t, l.Append(hardState(1, 1, i-1), []*raftpb.Entry{entry(i, 1, "data")}))

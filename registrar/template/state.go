@@ -9,13 +9,18 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/internal/files/statefile"
 	"github.com/musterhq/muster/sdk"
 )
 
-const stateVersion = 1
+// The versions of a state file.
+const (
+	stateVersion   = 1
+	patchedVersion = 2 // the record has a Patch in place of its results
+)
 
 // bootTime is how long a host may take to define its services after a reboot.
 const bootTime = 2 * time.Minute
@@ -25,6 +30,9 @@ const bootTime = 2 * time.Minute
 type fileState struct {
 	record
 	file statefile.File
+	base baseFile
+	// encoded is how the results are saved, or nil if they have changed since the last save.
+	encoded *encodedResults
 	// bootEnds is when the instances that the previous process kept for a reboot must have returned.
 	bootEnds time.Time
 	// saveErr is the error from the last save, or nil if it succeeded.
@@ -38,19 +46,15 @@ type record struct {
 	Version   int  `json:"version"`
 	Rendered  bool `json:"rendered"`
 	ReloadDue bool `json:"reload_due"`
-	// Lists holds the instances that were used to render the file, keyed by query. Rev is the
-	// revision at which they were read.
-	Lists map[string][]instance `json:"lists"`
-	Rev   int64                 `json:"rev"`
-	// Dropped holds the instances that recent renderings have stopped listing, keyed by query.
-	Dropped map[string][]droppedInstance `json:"dropped,omitempty"`
+	results
+	// Patch is set only in the file.
+	Patch *patch `json:"patch,omitempty"`
+	// Rev is the revision at which the results were read.
+	Rev int64 `json:"rev"`
 	// Rebooting holds the queries whose lists were kept because this host shuts down or starts.
 	Rebooting map[string]bool `json:"rebooting,omitempty"`
 	// History is the history ID that Rev belongs to, or empty if it is unknown.
 	History string `json:"history,omitempty"`
-	// Remote holds the query results from other data centres that were used to render the file. It
-	// is keyed by query.
-	Remote map[string]json.RawMessage `json:"remote,omitempty"`
 	// EmptyKeys holds the required keys that were blank in the last rendering that had content.
 	EmptyKeys []string `json:"empty_keys,omitempty"`
 	// LostOwner is set while the file has an owner or group that locks out its former reader.
@@ -67,6 +71,16 @@ type record struct {
 	KeysRev int64  `json:"keys_rev,omitempty"`
 }
 
+// results holds the part of a record that grows with the registry. Each map is keyed by query.
+type results struct {
+	// Lists holds the instances that were used to render the file.
+	Lists map[string][]instance `json:"lists"`
+	// Dropped holds the instances that recent renderings have stopped listing.
+	Dropped map[string][]droppedInstance `json:"dropped,omitempty"`
+	// Remote holds the query results from other data centres that were used to render the file.
+	Remote map[string]json.RawMessage `json:"remote,omitempty"`
+}
+
 func loadState(dir, dest string, logger *slog.Logger) *fileState {
 	m := &fileState{record: record{Version: stateVersion}}
 	if dir == "" {
@@ -76,8 +90,9 @@ func loadState(dir, dest string, logger *slog.Logger) *fileState {
 		Path: filepath.Join(dir, fmt.Sprintf("template-%.8x.json", sha256.Sum256([]byte(dest)))),
 		Loss: dest + " is rendered as if for the first time", Log: logger,
 	}
+	m.base.stem = strings.TrimSuffix(m.file.Path, "json")
 	var r record
-	if err := m.file.Load(r.decode); err == nil {
+	if err := m.file.Load(func(data []byte) error { return r.decode(data, &m.base) }); err == nil {
 		m.record = r
 		if len(r.Rebooting) > 0 {
 			m.bootEnds = time.Now().Add(bootTime)
@@ -91,13 +106,23 @@ func loadState(dir, dest string, logger *slog.Logger) *fileState {
 	return m
 }
 
-func (r *record) decode(data []byte) error {
-	err := json.Unmarshal(data, r)
-	if err == nil && r.Version != stateVersion {
-		err = fmt.Errorf("format version %d is unknown", r.Version)
+func (r *record) decode(data []byte, base *baseFile) error {
+	if err := json.Unmarshal(data, r); err != nil || r.Version == stateVersion {
+		return err
 	}
-	return err
+	if r.Version != patchedVersion || r.Patch == nil {
+		return fmt.Errorf("format version %d is unknown", r.Version)
+	}
+
+	data, err := base.apply(r.Patch)
+	if err != nil {
+		return err
+	}
+	r.Version, r.Patch = stateVersion, nil
+	return json.Unmarshal(data, &r.results)
 }
+
+func (m *fileState) setResults(r results) { m.results, m.encoded = r, nil }
 
 // save writes the state file. If that fails, it only sets saveErr. A full disk under the state
 // directory must not stop updates to the rendered file, which may be a load balancer's
@@ -106,11 +131,32 @@ func (m *fileState) save() {
 	if m.file.Path == "" {
 		return
 	}
-	data, err := json.Marshal(m.record)
+	if m.encoded == nil {
+		if m.encoded, m.saveErr = m.base.encode(m.results); m.saveErr != nil {
+			return
+		}
+	}
+
+	r := m.record
+	if r.Patch = m.encoded.patch; r.Patch != nil {
+		r.Version, r.results = patchedVersion, results{}
+	}
+	data, err := json.Marshal(r)
 	if err == nil {
 		err = m.file.SaveIfChanged(data)
 	}
-	m.saveErr = err
+	if m.saveErr = err; err == nil {
+		m.base.noteSaved(r.Patch)
+	}
+}
+
+// consolidate leaves the state in a single file of the first version, which a downgraded agent can
+// read too.
+func (m *fileState) consolidate() {
+	if m.base.saved != "" {
+		m.encoded = &encodedResults{}
+		m.save()
+	}
 }
 
 // otherHistory reports whether two history IDs are both known and differ.

@@ -100,6 +100,7 @@ type API struct {
 	hub     hub
 	openapi []byte
 	issued  issuedIDs
+	encoded instanceCache
 }
 
 // New returns an API. Call Mount to serve it.

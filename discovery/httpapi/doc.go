@@ -23,7 +23,8 @@
 // Lookups and streams are served from the member's in-memory catalog. The store is read only for a
 // newer revision (min_rev) or an earlier one (a resumed stream). While the store is unreachable,
 // the last state is served for up to Config.MaxStale, with its age in the Age header and in each
-// event.
+// event. The instances of long lists are encoded once for all callers with the same permissions
+// (encoded.go).
 //
 // # Partial catalogs
 //

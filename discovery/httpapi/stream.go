@@ -356,7 +356,8 @@ func (s *follower) update(out *bytes.Buffer, snap *catalog.Snapshot, sites []sit
 				httpx.AppendEvent(out, "change", "", c)
 			}
 		case at.err == nil:
-			httpx.AppendEvent(out, "snapshot", "", Service{Service: n.Name, Namespace: n.NS, Rev: snap.Rev(), Reset: s.reset, Age: age, Instances: at.visibility.describe(now)})
+			head := Service{Service: n.Name, Namespace: n.NS, Rev: snap.Rev(), Reset: s.reset, Age: age}
+			httpx.AppendEvent(out, "snapshot", "", json.RawMessage(s.api.encoded.marshal(head, now, at.visibility)))
 			s.withheld[i] = false
 		}
 		s.known[i] = now

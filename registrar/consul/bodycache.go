@@ -9,7 +9,9 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"weak"
 
+	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/limit/budget"
 )
 
@@ -27,6 +29,8 @@ type version struct {
 	index   int64
 	rewinds int
 	dc      string
+	// snap is set for a consistent read, whose snapshot may be ahead of the index.
+	snap weak.Pointer[catalog.Snapshot]
 }
 
 type body struct {
@@ -34,22 +38,27 @@ type body struct {
 	plain   func() ([]byte, error)
 	zipped  func() []byte
 	small   atomic.Bool // set once the body is encoded and is shorter than minGzipSize
+	// instances is set by plain if the result is a zonedList.
+	instances []zonedJSON
 }
 
 // result describes the answer to a lookup.
 type result struct {
 	version  version
-	shared   bool // identical requests may share the encoded body
 	redacted bool
-	costly   bool // the body must not be built until budget.Build returns
-	build    func() (any, error)
+	// localOnly is set if the caller may not see a failover.
+	localOnly bool
+	costly    bool // the body must not be built until budget.Build returns
+	build     func() (any, error)
 }
 
 // get returns an encoded result. If the body is large or costly to build, get first waits in
 // budget.Build until the memory budget allows it.
 func (c *bodyCache) get(r *request, res result) (*body, error) {
 	q := r.query
-	key := fmt.Sprintf("%q%q%q%q%q%q%q%q%t%t", r.URL.Path, r.namespace(), res.version.dc, q["failover"], q["passing"], q["tag"], q["node-meta"], q["filter"], q.Has("pretty"), res.redacted)
+	key := fmt.Sprintf("%q%q%q%q%q%q%q%q%t%t%t%t%t", r.URL.Path, r.namespace(), res.version.dc,
+		q["failover"], q["passing"], q["tag"], q["node-meta"], q["filter"],
+		q.Has("pretty"), q.Has("consistent"), q.Get("near") != "", res.redacted, res.localOnly)
 	c.mu.Lock()
 	known := c.findLocked(key, res)
 	c.mu.Unlock()
@@ -68,7 +77,7 @@ func (c *bodyCache) get(r *request, res result) (*body, error) {
 }
 
 func (c *bodyCache) findLocked(key string, res result) *body {
-	if b := c.known[key]; res.shared && b != nil && b.version == res.version {
+	if b := c.known[key]; b != nil && b.version == res.version {
 		return b
 	}
 	return nil
@@ -104,9 +113,12 @@ func (c *bodyCache) findOrAdd(r *request, key string, res result) *body {
 	if c.known == nil || c.bytes > maxBodyBytes {
 		c.known, c.bytes = map[string]*body{}, 0
 	}
-	b := newBody(res.version, func() (data []byte, err error) {
+	var b *body
+	b = newBody(res.version, func() (data []byte, err error) {
 		value, err := res.build()
-		if err == nil {
+		if list, zoned := value.(zonedList); err == nil && zoned {
+			data, b.instances, err = list.encode(r)
+		} else if err == nil {
 			data, err = r.encode(value)
 		}
 		const overhead = 512
@@ -115,9 +127,7 @@ func (c *bodyCache) findOrAdd(r *request, key string, res result) *body {
 		c.bytes += overhead + len(key) + len(data)
 		return data, err
 	})
-	if res.shared {
-		c.known[key] = b
-	}
+	c.known[key] = b
 	return b
 }
 

@@ -1,11 +1,9 @@
 package consul
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"strings"
 
@@ -47,10 +45,12 @@ func (a *API) lookupService(r *request, kind topicKind, build func([]consulview.
 	}
 	return a.lookup(r, read{topic{kind, name}, needs, func(s selection) (any, error) {
 		entries := s.narrow(s.At(s.reselect()))
-		if near := r.query.Get("near"); near != "" {
-			entries = zoneFirst(entries, a.zoneOf(s, near))
+		if r.query.Get("near") == "" {
+			return build(entries)
 		}
-		return build(entries)
+		zones := zonesOf(entries) // before build changes the entries
+		list, err := build(entries)
+		return zonedList{list, zones}, err
 	}})
 }
 
@@ -93,20 +93,6 @@ func (s selection) reselect() catalog.Site {
 		site.Service = selected
 	}
 	return site
-}
-
-// zoneFirst returns the entries in zone followed by the others. It shuffles both groups, because
-// clients that send the "near" parameter use only the first few entries.
-func zoneFirst(entries []consulview.Entry, zone string) []consulview.Entry {
-	var near, far []consulview.Entry
-	for _, i := range rand.Perm(len(entries)) {
-		if own := cmp.Or(entries[i].Service.Locality, entries[i].Node.Locality, &consuldef.Locality{}); cmp.Or(own.Zone, entries[i].Node.Meta["zone"]) == zone {
-			near = append(near, entries[i])
-		} else {
-			far = append(far, entries[i])
-		}
-	}
-	return append(near, far...)
 }
 
 func (a *API) healthOfService(r *request) error {

@@ -78,12 +78,14 @@ func TestAFailureToZeroStopsTheLogUnlessTheDiskIsFull(t *testing.T) {
 		must.Do(t, err)
 
 		must.Do(t, l.Append(nil, []*raftpb.Entry{entry(1, 1, "x")}))
-		if err := l.Sync(); !vfs.IsFull(cause) {
+		err = l.Sync()
+		if !vfs.IsFull(cause) {
 			if !errors.Is(err, wal.ErrFailed) {
 				t.Errorf("%v: got %v, want ErrFailed", cause, err)
 			}
 			continue
 		}
+		must.Do(t, err)
 		syncEach(t, l, 99, 100)
 		r, err := wal.Read(config(mem.Crash(nil, vfs.CrashDrop), 1<<20))
 		if err != nil || len(r.Entries) != 100 {

@@ -87,7 +87,8 @@ func (c *instanceCache) encode(views []*catalog.InstanceView, visible visibility
 		if !reflect.DeepEqual(e.view, v) {
 			e.json, _ = visible.toInstance(v).MarshalJSON() // the types of responses always encode
 		}
-		if e.view = v; cached {
+		e.view = v
+		if cached {
 			c.put(keyOf(v, visible), *e)
 		}
 	}

@@ -121,7 +121,8 @@ func TestACrashAfterWritingABaseFileKeepsTheEarlierState(t *testing.T) {
 	if !reflect.DeepEqual(got.record, m.record) || len(stateFiles(dir)) != 3 {
 		t.Fatalf("got another state, in %q", stateFiles(dir))
 	}
-	if got.save(); len(stateFiles(dir)) != 2 {
+	got.save()
+	if len(stateFiles(dir)) != 2 {
 		t.Errorf("the unused file remains: %q", stateFiles(dir))
 	}
 }
@@ -129,8 +130,9 @@ func TestACrashAfterWritingABaseFileKeepsTheEarlierState(t *testing.T) {
 func TestALargeServiceIsKeptAcrossStopsAndCrashes(t *testing.T) {
 	inBubble(t, `{{len (service "web")}}`, func(r *rig) {
 		lease := must.Get(r.client.Grant(r.Context(), time.Hour)).ID
+		tags := strings.Split(strings.Repeat("a-long-tag,", 63)+"x", ",")
 		for i := range 20 {
-			r.register("web"+string(rune('a'+i)), lease, up, strings.Split(strings.Repeat("a-long-tag,", 63)+"x", ",")...)
+			r.register("web"+string(rune('a'+i)), lease, up, tags...)
 		}
 		r.start()
 		r.expect("20", "current")

@@ -145,7 +145,8 @@ func (m *fileState) save() {
 	if err == nil {
 		err = m.file.SaveIfChanged(data)
 	}
-	if m.saveErr = err; err == nil {
+	m.saveErr = err
+	if err == nil {
 		m.base.noteSaved(r.Patch)
 	}
 }

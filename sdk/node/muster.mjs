@@ -12,6 +12,7 @@ import https from 'node:https'
 import net from 'node:net'
 import { constants, hostname } from 'node:os'
 import { basename } from 'node:path'
+import { addAbortSignal } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
 import tls from 'node:tls'
@@ -32,7 +33,11 @@ const NO_PRESENCE = 60 // seconds between requests for presence at a server that
 const REPORT_TTL = 10 // seconds after which a rollout notices that a reader has crashed
 const EXIT_WAIT = 3 // seconds for which a final report may delay an exit
 const MAX_SILENCE = 30 // seconds after which a subscription reconnects; the server sends a line every 10
+const MAX_AGE = 30 // seconds for which a connection is reused, so that changes of DNS and certificates take effect
+const MAX_IDLE = 16 // idle connections of all of a process's clients
+const PROBE_WAIT = 1 // seconds in which the server must respond on an idle connection
 const CONFIG_ROOT = '_muster/config/'
+const NEEDS_BODY = /^\/v3\/kv\/|^\/v1\/(topics\/[^/?]+|queues\/[^/?]+\/items)(\?|$)/ // no effect without the body
 
 /** The errors of requests that failed before they had a connection. @type {WeakSet<MusterError>} */
 const unsent = new WeakSet()
@@ -144,6 +149,7 @@ export class Client {
   #login
   #tls
   #ca
+  #trust
   #lateReleases = 0
   #refusedAt = -Infinity
   #nextTurn = 0
@@ -175,6 +181,7 @@ export class Client {
     this.#login = login && !login.includes(':') ? `${login}:${process.env.MUSTERCTL_PASSWORD ?? ''}` : login
     this.#ca = [this.url, this.keysUrl].some((u) => u.startsWith('https:')) ? readCA(ca) : undefined
     this.#tls = this.#ca && loadCA(this.#ca)
+    this.#trust = this.#tls ? randomUUID() : ''
     /** Aborted by stop. @type {AbortSignal} */
     this.stopped = this.#stop.signal
     setMaxListeners(0, this.stopped, this.#finished.signal)
@@ -722,13 +729,31 @@ export class Client {
   async #send(method, path, { body, timeout = TIMEOUT, signal, held, headers }, read) {
     const { url, socketPath } = locate(path.startsWith('/v3/') ? this.keysUrl : this.url, path)
     const endpoint = socketPath ? `unix:${socketPath}` : url.host
-    const options = { method, signal, headers, socketPath, auth: this.#login, agent: false, secureContext: this.#tls }
-    const request = (url.protocol === 'https:' ? https : http).request(url, options)
-    let connected = false
-    const ready = url.protocol === 'https:' ? 'secureConnect' : 'connect'
+    const secure = url.protocol === 'https:'
+    const payload = Buffer.isBuffer(body) ? body : Buffer.from(JSON.stringify(body) ?? '')
+    if (payload.length > 0) headers = { ...headers, 'Content-Length': String(payload.length) }
+    /** @param {Connection} connection @param {https.RequestOptions} [changes] */
+    const open = ({ agent }, changes) => {
+      const options = { method, headers, socketPath, auth: this.#login, agent, secureContext: this.#tls, ...changes }
+      const opened = (secure ? https : http).request(url, options)
+      if (isBackground(signal)) opened.on('socket', (socket) => socket.unref())
+      return signal ? addAbortSignal(signal, opened) : opened // as an option, early versions of 18 bind it to the socket
+    }
+
+    // An agent knows its callers by their user.
+    const key = JSON.stringify([url.protocol, endpoint, this.#trust, this.#login, process.geteuid?.()])
+    const pooled = read === readJSON // streams and presence have connections of their own
+    const began = now()
+    const idle = pooled ? Connection.take(key) : undefined
+    const announced = method === 'POST' && NEEDS_BODY.test(path) ? { ...headers } : undefined
+    const resumed = await idle?.resume(open, announced, Math.min(PROBE_WAIT, timeout / 4))
+    const connection = idle && resumed ? idle : new Connection(key, secure, pooled)
+    const request = resumed ?? open(connection)
+    let [connected, reusable] = [Boolean(resumed), false]
     request.on('socket', (socket) => {
-      if (isBackground(signal)) socket.unref()
-      socket.once(ready, () => {
+      if (resumed) return
+      connection.socket = socket
+      socket.once(secure ? 'secureConnect' : 'connect', () => {
         connected = true
         if (!held) return
         clearTimeout(timer) // closing the request would look like a crash
@@ -750,18 +775,24 @@ export class Client {
       timer = setTimeout(() => request.destroy(new Error('timed out')), millis(seconds))
       if (isBackground(signal)) timer.unref()
     }
-    setLimit(timeout)
+    setLimit(timeout - (now() - began))
     try {
       /** @type {http.IncomingMessage} */
       const response = await new Promise((resolve, reject) => {
         request.on('response', resolve).on('error', reject)
-        if (!held) request.end(Buffer.isBuffer(body) ? body : JSON.stringify(body))
+        if (!held) request.end(payload)
       })
       clearTimeout(slow)
       silent.delete(endpoint)
       const status = response.statusCode ?? 0
-      if (status >= 300) throw new MusterError(status, (await text(response)).trim())
-      return await read(response, setLimit)
+      if (status >= 300) {
+        const message = (await text(response)).trim()
+        reusable = pooled && [404, 409].includes(status)
+        throw new MusterError(status, message)
+      }
+      const result = await read(response, setLimit)
+      reusable = pooled
+      return result
     } catch (error) {
       if (error instanceof MusterError) throw error
       const failure = new MusterError(0, `${endpoint}: ${error}`)
@@ -775,8 +806,94 @@ export class Client {
     } finally {
       clearTimeout(timer)
       clearTimeout(slow)
-      request.destroy()
+      if (reusable) connection.release()
+      else {
+        request.destroy()
+        connection.agent.destroy()
+        if (pooled) Connection.drop(key) // a load balancer or DNS may lead a new connection to a better server
+      }
     }
+  }
+}
+
+/** A connection for one request at a time. It has its own http.Agent, so that a request follows its probe. */
+class Connection {
+  /** The oldest is first. @type {Connection[]} */
+  static #idle = []
+  /** The key of a failed probe, and when to reuse it again. */
+  static #paused = { key: '', until: 0 }
+
+  /** @type {net.Socket | undefined} */
+  socket
+  expires = now() + MAX_AGE
+
+  /** @param {string} key what requests must have in common to share it @param {boolean} secure @param {boolean} keepAlive */
+  constructor(key, secure, keepAlive) {
+    const timeout = millis(MAX_AGE) // it closes only an idle socket
+    this.key = key
+    this.agent = new (secure ? https : http).Agent(keepAlive ? { keepAlive, keepAliveMsecs: timeout, timeout, maxSockets: 1 } : {})
+  }
+
+  /** @param {string} key */
+  static take(key) {
+    Connection.#close((c) => now() >= c.expires || !c.socket?.writable)
+    const i = Connection.#idle.map((c) => c.key).lastIndexOf(key)
+    return i < 0 ? undefined : Connection.#idle.splice(i, 1)[0]
+  }
+
+  /** @param {string} key */
+  static drop(key) {
+    Connection.#close((c) => c.key === key)
+  }
+
+  /** @param {(connection: Connection, index: number) => boolean} unwanted */
+  static #close(unwanted) {
+    Connection.#idle = Connection.#idle.filter((c, i) => !unwanted(c, i) || c.agent.destroy())
+  }
+
+  release() {
+    if (this.key === Connection.#paused.key && now() < Connection.#paused.until) return this.agent.destroy()
+    const excess = Connection.#idle.push(this) - MAX_IDLE
+    Connection.#close((_, i) => i < excess)
+  }
+
+  /**
+   * Returns a request for the caller to end, or nothing unless the server first responds on this connection.
+   *
+   * Nothing can take effect before the end, so a stale connection leaves no doubt. If possible, the probe is the
+   * request's own header, because a server that stops may close a connection between any two requests.
+   * @param {(connection: Connection, changes?: https.RequestOptions) => http.ClientRequest} open
+   * @param {Record<string, string> | undefined} announced the headers, if the request has no effect without its body
+   * @param {number} timeout
+   */
+  async resume(open, announced, timeout) {
+    if (announced && !announced['Content-Length']) return void this.release()
+    const probe = announced
+      ? open(this, { headers: { ...announced, Expect: '100-continue' } })
+      : open(this, { method: 'OPTIONS', path: '*', headers: {}, auth: null }).end()
+    let outcome = '' // the last one counts, since a response can arrive together with 100 Continue
+    await new Promise((resolve) => {
+      const timer = setTimeout(() => settle('unsupported'), millis(timeout)).unref()
+      /** @param {string} result */
+      const settle = (result) => {
+        clearTimeout(timer)
+        resolve((outcome = result))
+      }
+      probe.on('error', () => settle('failed')).on('continue', () => announced && settle('ready'))
+      probe.on('response', (response) => {
+        if (announced || Number(response.statusCode) >= 300) return settle(announced ? 'failed' : 'unsupported')
+        response.resume().on('end', () => settle(response.headers.connection === 'close' ? 'failed' : 'ready'))
+      })
+    })
+
+    // Two failures in a row suggest a proxy that passes no probe.
+    const again = this.key === Connection.#paused.key
+    if (outcome === 'unsupported') Connection.#paused = { key: this.key, until: again ? now() + MAX_AGE : 0 }
+    else if (again) Connection.#paused = { key: '', until: 0 }
+    if (outcome === 'ready') return announced ? probe : open(this)
+    this.agent.destroy()
+    Connection.drop(this.key)
+    return undefined
   }
 }
 

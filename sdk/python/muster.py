@@ -20,6 +20,7 @@ import logging
 import mmap
 import os
 import random
+import re
 import selectors
 import signal
 import socket
@@ -35,7 +36,7 @@ import weakref
 import zlib
 from collections.abc import AsyncIterator, Callable, Generator, Iterator
 from concurrent.futures import Future
-from typing import Any, NoReturn
+from typing import Any, NamedTuple, NoReturn
 
 log = logging.getLogger("muster")
 
@@ -55,9 +56,13 @@ _NO_PRESENCE = 60  # seconds between requests for presence at a server that refu
 _REPORT_TTL = 10  # seconds after which a rollout notices that a reader has crashed
 _EXIT_WAIT = 3  # seconds for which a final report may delay an exit
 _MAX_SILENCE = 30  # seconds after which a subscription reconnects; the server sends a line every 10
+_MAX_AGE = 30  # seconds for which a connection is reused, so that changes of DNS and certificates take effect
+_MAX_IDLE = 16  # idle connections of all of a process's clients
+_PROBE_WAIT = 1  # seconds in which the server must respond on an idle connection
 _INHERIT_EVERY = 0.1  # seconds between a forked child's looks at its parent's value
 _MAX_SHARED = 16 << 20  # bytes of a value that a forked child can get from its parent
 _CONFIG_ROOT = "_muster/config/"
+_NEEDS_BODY = re.compile(r"/v3/kv/|/v1/(topics/[^/?]+|queues/[^/?]+/items)(\?|$)")  # no effect without the body
 _PID_LIMIT = 1 << 22  # Linux's PID_MAX_LIMIT
 _SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
@@ -67,7 +72,7 @@ _registrations: set["_Registration"] = set()
 # The event loop, task and name of each lock that a coroutine holds or awaits, through any client.
 _task_locks: dict[object, tuple[asyncio.AbstractEventLoop, object, str]] = {}
 
-# The sockets of the requests in progress.
+# The sockets of the requests in progress, and the idle ones.
 _sockets: set[socket.socket] = set()
 
 # The functions behind the module signal, which converts handlers from and to its constants.
@@ -680,7 +685,7 @@ class Client:
         def listen() -> None:
             reason = ""
             try:
-                with self._open("POST", "/v3/watch", body, timeout) as response:
+                with self._open("POST", "/v3/watch", body, timeout, stream=True) as response:
                     for line in response:
                         result = json.loads(line).get("result", {})
                         if "events" in result:
@@ -745,7 +750,7 @@ class Client:
     ) -> Iterator[http.client.HTTPResponse]:
         """Sends a request. stop ends the wait for the response, and with stream also the wait for its body.
 
-        held makes it a request for presence, and gets the socket.
+        held makes it a request for presence, and gets the socket. Like a stream, it has a connection of its own.
         """
         base = self.keys_url if path.startswith("/v3/") else self.url
         url = urllib.parse.urlsplit(base)
@@ -758,25 +763,42 @@ class Client:
         if body is not None and not isinstance(body, bytes):
             body = json.dumps(body).encode()
 
-        unsent = True
+        request = _Request(method, path, body, {**self._headers, **(headers or {})})
+        key, pooled = _pool_key(base, self._tls, *self._headers.values()), not (stream or held)
+        owner, began = os.getpid(), time.monotonic()
+
+        sock, unsent, reusable = None, True, False
         try:
-            with contextlib.closing(connect(endpoint, timeout=timeout)) as connection, _connected(connection, endpoint):
-                unsent, sock = False, connection.sock
-                if held:
-                    path += _prepare_hold(sock)
-                    held(sock)
-                connection.request(method, path, body, {**self._headers, **(headers or {})})
-                with http.client.HTTPResponse(sock, method=method) as response, _finally(lambda: _hang_up(sock)):
-                    if stop:
-                        _await_response(sock, response, timeout, stop)
-                    elif not held and STALE_AFTER < timeout <= 2 * TIMEOUT:
-                        _report_slow_response(sock, endpoint, timeout)
-                    response.begin()
-                    _silent.discard(endpoint)
-                    if response.status >= 300:
-                        raise Error(response.status, response.read().decode(errors="replace").strip())
-                    with _interrupting(sock, stop) if stream and stop else contextlib.nullcontext():
-                        yield response
+            host = "localhost" if url.scheme == "unix" else endpoint
+            if pooled and (resumed := _pool.resume(key, host, request, min(_PROBE_WAIT, timeout / 4))):
+                sock, expires, send = resumed
+            else:
+                timeout = round(_time_left(began + timeout), 2)  # a failed probe counts
+                connection = connect(endpoint, timeout=timeout)
+                sock, expires = _connect(connection, endpoint, owner), began + _MAX_AGE
+                send = lambda: connection.request(*request)  # noqa: E731
+            sock.settimeout(timeout)
+            unsent = False
+            if held:
+                request = request._replace(path=path + _prepare_hold(sock))
+                held(sock)
+            send()
+
+            with http.client.HTTPResponse(sock, method=method) as response:
+                if stop:
+                    _await_response(sock, response, timeout, stop)
+                elif not held and STALE_AFTER < timeout <= 2 * TIMEOUT:
+                    _report_slow_response(sock, endpoint, timeout)
+                response.begin()
+                _silent.discard(endpoint)
+                pooled = pooled and not response.will_close and not (stop and stop())  # stop hangs up
+                if response.status >= 300:
+                    message = response.read().decode(errors="replace").strip()
+                    reusable = pooled and response.status in (404, 409)
+                    raise Error(response.status, message)
+                with _interrupting(sock, stop) if stream and stop else contextlib.nullcontext():
+                    yield response
+                reusable = pooled and response.isclosed()
         except (OSError, http.client.HTTPException, json.JSONDecodeError) as error:
             failure = Error(0, f"{endpoint}: {error}")
             if isinstance(error, ssl.SSLError) and "CERTIFICATE" in str(error):
@@ -784,6 +806,85 @@ class Client:
                 failure.transient = False
             failure._unsent = unsent
             raise failure from error
+        finally:
+            if sock and reusable:
+                _pool.put(key, sock, expires)
+            elif sock:
+                if os.getpid() == owner:
+                    _hang_up(sock)
+                _close(sock)
+                if not (stream or held):  # a load balancer or DNS may lead a new connection to a better server
+                    _pool.drop(key)
+
+
+class _Request(NamedTuple):
+    method: str
+    path: str
+    body: bytes | None
+    headers: dict[str, str]
+
+
+class _Pool:
+    """The idle connections. It has no lock, which a fork or a signal handler could find held."""
+
+    def __init__(self) -> None:
+        self.idle: dict[socket.socket, tuple[object, float]] = {}  # each one's key and expiry, the oldest first
+        self.paused: tuple[object, float] = None, 0  # the key of a failed probe, and when to reuse it again
+
+    def resume(
+        self, key: object, host: str, request: _Request, timeout: float
+    ) -> tuple[socket.socket, float, Callable[[], object]] | None:
+        """Returns a connection on which the server has just responded, its expiry, and a function that sends request.
+
+        Nothing can take effect before that function is called, so a stale connection leaves no doubt.
+        """
+        if not (found := self.take(key)):
+            return None
+        (sock, expires), send = found, None
+        try:
+            send = _probe(sock, host, request, timeout)
+            if key == self.paused[0]:
+                self.paused = None, 0
+        except (TimeoutError, http.client.UnknownProtocol):  # twice in a row suggests a proxy that passes no probe
+            self.paused = key, (time.monotonic() + _MAX_AGE if key == self.paused[0] else 0)
+        except (OSError, http.client.HTTPException):
+            pass
+        finally:
+            if not send:
+                _close(sock)
+                self.drop(key)
+        return (sock, expires, send) if send else None
+
+    def take(self, key: object) -> tuple[socket.socket, float] | None:
+        for sock, (other, expires) in reversed(self.idle.copy().items()):
+            expired = time.monotonic() >= expires
+            if (expired or other == key) and self.claim(sock):
+                if not expired:
+                    return sock, expires
+                _close(sock)
+        return None
+
+    def claim(self, sock: socket.socket) -> bool:
+        """Removes a connection, unless another thread was first."""
+        return self.idle.pop(sock, None) is not None
+
+    def put(self, key: object, sock: socket.socket, expires: float) -> None:
+        if key == self.paused[0] and time.monotonic() < self.paused[1]:
+            return _close(sock)
+        self.idle[sock] = key, expires
+        for oldest in list(self.idle)[:-_MAX_IDLE]:
+            if self.claim(oldest):
+                _close(oldest)
+
+    def drop(self, key: object = None) -> None:
+        """Closes the connections with a key, or all."""
+        for sock, (other, _) in self.idle.copy().items():
+            if key in (None, other) and self.claim(sock):
+                _close(sock)
+
+
+_pool = _Pool()
+atexit.register(_pool.drop)
 
 
 class _UnixConnection(http.client.HTTPConnection):
@@ -1592,28 +1693,67 @@ def _track_task_lock(name: str) -> Iterator[float]:
         _task_locks.pop(key, None)
 
 
-@contextlib.contextmanager
-def _connected(connection: http.client.HTTPConnection, endpoint: str) -> Iterator[None]:
-    """Connects for a request that only this process may continue."""
-    owner, timeout = os.getpid(), connection.timeout or TIMEOUT
-    try:
-        connection.timeout = min(timeout, STALE_AFTER)
-        connection.connect()
-    except TimeoutError:
-        if timeout <= STALE_AFTER:
-            raise
-        _report_silence(endpoint)
-        connection.close()
-        connection.timeout = timeout - STALE_AFTER
-        connection.connect()
-    connection.sock.settimeout(timeout)
-    if os.getpid() != owner:
-        raise ConnectionAbortedError("the request belongs to the parent process")
-    _sockets.add(sock := connection.sock)
-    try:
-        yield
-    finally:
-        _sockets.discard(sock)
+def _connect(connection: http.client.HTTPConnection, endpoint: str, owner: int) -> socket.socket:
+    """Connects for a request that only the process owner may continue."""
+    timeout = connection.timeout or TIMEOUT
+    with contextlib.ExitStack() as on_failure:
+        on_failure.callback(connection.close)
+        try:
+            connection.timeout = min(timeout, STALE_AFTER)
+            connection.connect()
+        except TimeoutError:
+            if timeout <= STALE_AFTER:
+                raise
+            _report_silence(endpoint)
+            connection.close()
+            connection.timeout = timeout - STALE_AFTER
+            connection.connect()
+        if os.getpid() != owner:
+            raise ConnectionAbortedError("the request belongs to the parent process")
+        on_failure.pop_all()
+    sock: socket.socket = connection.sock
+    _sockets.add(sock)
+    return sock
+
+
+def _pool_key(*settings: object) -> object:
+    """Returns what requests must have in common to share a connection. An agent knows its callers by their user."""
+    thread = 0 if socket.socket.__module__ == "socket" else threading.get_native_id()  # gevent's sockets belong to one
+    return *settings, os.getpid(), os.geteuid() if hasattr(os, "geteuid") else 0, thread
+
+
+def _probe(sock: socket.socket, host: str, request: _Request, timeout: float) -> Callable[[], object] | None:
+    """Waits for the server to respond on an idle connection, and returns a function that then sends request.
+
+    If possible, the probe is the request's own header, because a server that stops may close between two requests.
+    """
+    sock.setblocking(False)
+    with contextlib.suppress(BlockingIOError):
+        socket.socket.recv(sock, 1, socket.MSG_PEEK)
+        return None  # the server has closed it, and a write could raise SIGPIPE
+    sock.settimeout(timeout)
+    connection = http.client.HTTPConnection(host)
+    connection.sock = sock
+
+    method, path, body, headers = request
+    if method == "POST" and _NEEDS_BODY.match(path):
+        if not body:
+            return None
+        connection.request(method, path, None, {**headers, "Content-Length": str(len(body)), "Expect": "100-continue"})
+        ready = re.fullmatch(rb"HTTP/1\.1 100 .*\n(.+\r\n)*\r\n", sock.recv(4096))
+        return functools.partial(sock.sendall, body) if ready else None
+
+    connection.request("OPTIONS", "*")
+    with connection.getresponse() as response:
+        response.read()
+    if response.status >= 300:
+        raise http.client.UnknownProtocol("OPTIONS *")
+    return None if response.will_close else functools.partial(connection.request, *request)
+
+
+def _close(sock: socket.socket) -> None:
+    _sockets.discard(sock)
+    sock.close()
 
 
 def _report_slow_response(sock: socket.socket, endpoint: str, timeout: float) -> None:
@@ -1659,6 +1799,7 @@ def _disconnect_child() -> None:
         sock = _sockets.pop()
         with contextlib.suppress(OSError), socket.socket() as unconnected:
             os.dup2(unconnected.fileno(), sock.fileno(), inheritable=False)
+    _pool.drop()
 
 
 if hasattr(os, "register_at_fork"):

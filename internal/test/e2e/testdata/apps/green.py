@@ -37,7 +37,7 @@ class Forks(unittest.TestCase):
                 while sum(b"/own/renew" in request for request in sent) < 2 or len(applied) < 2:
                     time.sleep(0.5)
             allowed = b"/locks/own", b"/v3/kv/range", b"/v3/watch"  # it reads the key once its parent has stopped
-            lines = [request for request in sent if b" HTTP/1.1" in request]
+            lines = [request for request in sent if b" HTTP/1.1" in request and b"OPTIONS *" not in request]
             return all(any(path in line for path in allowed) for line in lines) and applied == [b"1", b"2"]
 
         def handle(item):
@@ -115,6 +115,23 @@ class Forks(unittest.TestCase):
                 self.fork(child)()
                 asker.join()
         self.assertEqual(responses, [7])
+
+    def test_a_child_does_not_send_a_request_whose_probe_its_parent_awaits(self):
+        client, forks = muster.Client(), []
+        first = client.publish("probed", "a")
+
+        def fork_once(event, args):
+            if event == "http.client.send" and b"100-continue" in args[1] and not forks:
+                forks.append(gevent.spawn(self.fork, lambda: publisher.join(30) or publisher.value is None))
+
+        def publish():
+            with contextlib.suppress(muster.Stopped):
+                return client.publish("probed", "b")
+
+        sys.addaudithook(fork_once)
+        (publisher := gevent.spawn(publish)).join()
+        forks[0].get()()
+        self.assertEqual(client.publish("probed", "c"), first + 2)
 
 
 unittest.main()

@@ -71,7 +71,8 @@ func TestCommandTimeoutLimitsEachRequest(t *testing.T) {
 	const requests, perRequest = 50, 30
 	slow := distantMember(t, endpoint, 50*time.Millisecond, 1<<30)
 	put := run(slow, "queue put far", numbered("%d", requests*perRequest))
-	deregister := run(slow, "service deregister", numbered("web/web-%d", requests*parallelChanges))
+	// The drain of an unknown instance takes over five requests.
+	drain := run(slow, "service drain", numbered("web/web-%d", requests*parallelChanges/5))
 
 	// Waiting once for each instance, or repeating a request forever, would exceed testTimeout.
 	hangs := distantMember(t, endpoint, 0, 4<<10)
@@ -93,9 +94,9 @@ func TestCommandTimeoutLimitsEachRequest(t *testing.T) {
 	if items.Count != requests*perRequest || len(writes) > requests {
 		t.Errorf("got %d items in %d writes, want %d in %d", items.Count, len(writes), requests*perRequest, requests)
 	}
-	deregister.wait()
-	if strings.Contains(deregister.err.String(), "deadline") {
-		t.Errorf("service deregister timed out: %s", deregister.err)
+	drain.wait()
+	if strings.Contains(drain.err.String(), "deadline") {
+		t.Errorf("service drain timed out: %s", drain.err)
 	}
 	for _, r := range stopped {
 		if code := r.wait(); code == 0 || !strings.Contains(r.err.String(), "deadline exceeded") {

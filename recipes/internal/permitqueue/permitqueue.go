@@ -59,6 +59,8 @@ func (s *Semaphore) Acquire(ctx context.Context, n int, block bool) (*waitqueue.
 }
 
 func (s *Semaphore) wait(ctx context.Context, p *waitqueue.Waiter, value []byte, n int, block bool) error {
+	c := s.session.Client()
+	replaced := false // the limit may have been deleted and stored again while the predecessor was queued
 	for first := true; ; first = false {
 		v, err := s.readView(ctx, p, n)
 		if err != nil {
@@ -80,10 +82,18 @@ func (s *Semaphore) wait(ctx context.Context, p *waitqueue.Waiter, value []byte,
 			return waitqueue.ErrTaken
 		}
 		err = p.Block(ctx, func(ctx context.Context) error {
-			if v.next {
-				return waitqueue.AwaitNamedEvent(ctx, s.session.Client(), s.name, v.rev, s.mayFreePermits)
+			ahead := await.For(c, v.ahead, v.rev, nil)
+			switch {
+			case v.next || v.early != 0 && replaced:
+				return waitqueue.AwaitNamedEvent(ctx, c, s.name, v.rev, s.mayFreePermits)
+			case v.early == 0:
+				return ahead(ctx)
 			}
-			return await.Event(ctx, s.session.Client(), v.ahead, v.rev, nil)
+			return await.First(ctx, ahead, func(ctx context.Context) error {
+				err := await.Event(ctx, c, s.name, v.early, nil, sdk.WithFilterPut())
+				replaced = err == nil
+				return err
+			})
 		})
 		if err != nil {
 			return &waitqueue.Blocked{Key: v.ahead, Err: err}
@@ -105,7 +115,11 @@ type view struct {
 	last    bool   // the waiter has no successor
 	resized bool   // the limit was changed after the waiter joined
 	ahead   string // key of the waiter's predecessor
-	rev     int64
+	// early is the predecessor's create revision if it joined before the limit was first stored, as
+	// everyone does in a burst on a new semaphore. It can hold permits under an earlier limit only if
+	// the limit's history shows a deletion since then.
+	early int64
+	rev   int64
 }
 
 // readView reads the limit and the wait queue at one revision.
@@ -143,14 +157,28 @@ func (s *Semaphore) readView(ctx context.Context, p *waitqueue.Waiter, n int) (v
 			return view{}, waitqueue.ErrGone
 		}
 		if ahead, ok := r.Results[3].Get.First(); ok {
-			// A waiter normally sleeps until its predecessor gets its permits and signals that by
-			// rewriting its own key. If the predecessor's key has no lease, no client owns it and
-			// it will never be rewritten, so do not wait for that signal.
-			v.ahead, v.next = ahead.Key, ahead.CreateRevision < stored.ModRevision || ahead.Lease == 0
+			v.follow(ahead, stored)
 		}
 		front := r.Results[2].Get
 		v.last = !front.More && front.KVs[len(front.KVs)-1].Key == p.Key
 		return v, v.serve(front.KVs, p.Key, n)
+	}
+}
+
+// follow records the waiter's predecessor. A waiter normally sleeps until its predecessor gets its
+// permits and signals that by rewriting its own key. That signal never comes from a key without a
+// lease, which no client owns, or from one that got its permits under an earlier limit.
+func (v *view) follow(ahead, limit sdk.KV) {
+	v.ahead = ahead.Key
+	parked := waitqueue.SessionLease(ahead) != ahead.Lease
+	switch {
+	case ahead.Lease == 0:
+		v.next = true
+	case parked || ahead.CreateRevision >= limit.ModRevision:
+	case limit.Version == 1:
+		v.early = ahead.CreateRevision
+	default:
+		v.next = true
 	}
 }
 

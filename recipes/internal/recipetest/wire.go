@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/sdk"
@@ -34,6 +35,7 @@ type Wire struct {
 	member *grpc.ClientConn
 	// NoHistory makes the member report no history ID, as etcd does.
 	NoHistory atomic.Bool
+	latency   atomic.Int64
 
 	mu struct {
 		sync.Mutex
@@ -141,6 +143,10 @@ func (w *Wire) At(call string, faults ...Fault) {
 	}
 }
 
+// SetLatency delays each unary request, and each response to one, by d. Without that, calls in a
+// synctest bubble take no time.
+func (w *Wire) SetLatency(d time.Duration) { w.latency.Store(int64(d)) }
+
 // ClearFaults discards the unused faults and returns their patterns.
 func (w *Wire) ClearFaults() (left []string) {
 	w.mu.Lock()
@@ -213,9 +219,11 @@ func (w *Wire) serve(_ any, client grpc.ServerStream) error {
 		ctx = metadata.AppendToOutgoingContext(ctx, historyid.Key, ids[0])
 	}
 	var header metadata.MD
+	retry.Sleep(ctx, time.Duration(w.latency.Load()))
 	if err := fault(func() error { return w.member.Invoke(ctx, method, request, answer, grpc.Header(&header)) }); err != nil {
 		return err
 	}
+	retry.Sleep(ctx, time.Duration(w.latency.Load()))
 	if err := client.SetHeader(metadata.MD{historyid.Key: header[historyid.Key]}); err != nil {
 		return err
 	}

@@ -113,10 +113,12 @@ func (b *Barrier) Hold(ctx context.Context, s *sdk.Session) (*Hold, error) {
 // same read. Wait keeps waiting during an outage. It returns an error if ctx ends or a request
 // fails permanently.
 func (b *Barrier) Wait(ctx context.Context) error {
-	for {
+	// Wait watches one hold at a time, the oldest and the newest in turn. Holds that end in order of
+	// age, or in reverse, then do not wake every waiter once each.
+	for order, other := sdk.Ascending, sdk.Descending; ; order, other = other, order {
 		r, _, err := outcome.WaitTxn(ctx, b.client, sdk.Txn{Then: []sdk.Op{
 			sdk.OpGet(b.name),
-			sdk.OpGet(b.prefix, sdk.WithPrefix(), sdk.WithLimit(1)),
+			sdk.OpGet(b.prefix, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, order), sdk.WithLimit(1)),
 		}})
 		if err != nil {
 			return errorSet.Describe(b.name, err)

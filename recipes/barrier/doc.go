@@ -23,10 +23,10 @@
 // adds a key NAME/LEASE-NONCE on the session's lease. The barrier is open when, at one revision, it
 // is not raised and has no such key.
 //
-// In a Double, each participant puts a key NAME/LEASE-NONCE. Any participant that sees n such keys
-// at one revision opens the barrier: it writes the create revision of the nth key into the key
-// NAME. Later, any participant can record there that all are ready to leave. No step depends on one
-// participant staying alive. A late participant waits for the next round, which begins when the
+// In a Double, each participant puts a key NAME/LEASE-NONCE. When the first waiter sees n such
+// keys at one revision, it opens the barrier: it writes the create revision of the nth key into the
+// key NAME. If that waiter dies, the next one takes over. Later, any participant can record there
+// that all are ready to leave. A late participant waits for the next round, which begins when the
 // current one is empty.
 //
 // A user needs permission for the prefix NAME/ and for the key NAME, which holds the state.

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/musterhq/muster/internal/client/await"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
@@ -60,7 +61,7 @@ type round struct {
 	size  string // the number that those inside expect; "" if no key was passed over
 	mod   int64  // mod revision of the barrier's own key, NAME
 	rev   int64
-	all   []sdk.KV // the participants' keys, in order of arrival
+	all   []sdk.KV // the participants' keys that were read
 }
 
 // parse sets the fields that the key NAME stores, and reports whether the value is valid.
@@ -81,15 +82,23 @@ func (d *Double) sizeError(expected string) error {
 	return fmt.Errorf("%w: other waiters expect %s participants, not %d", ErrSize, expected, d.n)
 }
 
-func (d *Double) readRound(ctx context.Context) (round, error) {
-	r, _, err := outcome.WaitTxn(ctx, d.session.Client(), sdk.Txn{Then: []sdk.Op{
-		sdk.OpGet(d.name),
-		sdk.OpGet(d.prefix, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending)),
-	}})
+// getKeys returns an operation that reads the participants' keys in the given order of arrival.
+func (d *Double) getKeys(order sdk.SortOrder, opts ...sdk.Option) sdk.Op {
+	return sdk.OpGet(d.prefix, append(opts, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, order))...)
+}
+
+// readRound reads the barrier's state. If the conditions hold, it also reads the given keys.
+func (d *Double) readRound(ctx context.Context, keys sdk.Op, when ...sdk.Cmp) (round, error) {
+	state := sdk.OpGet(d.name)
+	t := sdk.Txn{If: when, Then: []sdk.Op{state, keys}, Else: []sdk.Op{state}}
+	r, _, err := outcome.WaitTxn(ctx, d.session.Client(), t)
 	if err != nil {
 		return round{}, err
 	}
-	p := round{rev: r.Header.Revision, all: r.Results[1].Get.KVs}
+	p := round{rev: r.Header.Revision}
+	if r.Succeeded {
+		p.all = r.Results[1].Get.KVs
+	}
 	if kv, ok := r.Results[0].Get.First(); ok {
 		p.mod = kv.ModRevision
 		if !p.parse(kv.Value) {
@@ -117,11 +126,11 @@ func (d *Double) Enter(ctx context.Context) (*Inside, error) {
 	if d.n < 1 {
 		return nil, fmt.Errorf("%w: %s was created for %d participants; at least one participant is required", ErrSize, d.name, d.n)
 	}
-	var last int64
+	var opened round
 	p, err := waitqueue.Enter(ctx, waitqueue.Config{
 		Session: d.session, Prefix: d.prefix, Value: []byte(strconv.Itoa(d.n)), Park: true,
 		Wait: func(ctx context.Context, own *waitqueue.Waiter) (err error) {
-			last, err = d.wait(ctx, own)
+			opened, err = d.wait(ctx, own)
 			return err
 		},
 	})
@@ -129,41 +138,76 @@ func (d *Double) Enter(ctx context.Context) (*Inside, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Inside{held: h, barrier: d, last: last}, nil
+	return &Inside{held: h, barrier: d, last: opened.last, opened: opened.mod}, nil
 }
 
-// wait blocks until the caller's waiter is admitted, and returns the create revision of the round's
-// last participant.
-func (d *Double) wait(ctx context.Context, own *waitqueue.Waiter) (last int64, err error) {
-	for {
-		p, err := d.readRound(ctx)
+// wait blocks until the caller's waiter is admitted, and returns the round that admitted it.
+//
+// The first waiter reads all keys and opens the barrier. A waiter that is directly behind another
+// leaves that work to it, and reads only the two keys.
+func (d *Double) wait(ctx context.Context, own *waitqueue.Waiter) (round, error) {
+	for leads := false; ; {
+		keys := d.getKeys(sdk.Descending, sdk.WithMaxCreateRev(own.Rev), sdk.WithLimit(2))
+		if leads {
+			keys = d.getKeys(sdk.Ascending)
+		}
+		p, err := d.readRound(ctx, keys)
 		switch {
 		case err != nil:
-			return 0, err
+			return round{}, err
 		case !slices.ContainsFunc(p.all, func(kv sdk.KV) bool { return kv.Key == own.Key }):
-			return 0, waitqueue.ErrGone
+			return round{}, waitqueue.ErrGone
 		case own.Rev <= p.last && p.size != "" && p.size != strconv.Itoa(d.n):
-			return 0, d.sizeError(p.size)
+			return round{}, d.sizeError(p.size)
 		case own.Rev <= p.last && p.state == open:
-			return p.last, nil
+			return p, nil
 		case own.Rev <= p.last:
-			return 0, ErrBroken // the round ended without this participant
-		}
-		next, err := d.selectParticipants(p)
-		if err != nil {
-			return 0, err
-		}
-		if len(next) == d.n && p.all[0].CreateRevision > p.last {
-			err = d.admit(ctx, p, next)
-		} else {
-			err = own.Block(ctx, func(ctx context.Context) error {
-				return waitqueue.AwaitNamedEvent(ctx, d.session.Client(), d.name, p.rev, d.wakeFilter(p, own))
-			})
+			return round{}, ErrBroken // the round ended without this participant
+		case leads:
+			leads, err = false, d.lead(ctx, p, own)
+		case len(p.all) == 2 && d.isWaiting(p, p.all[1]):
+			err = d.follow(ctx, p, own, p.all[1])
+		default:
+			leads = true
 		}
 		if err != nil {
-			return 0, err
+			return round{}, err
 		}
 	}
+}
+
+// isWaiting reports whether kv belongs to a participant that waits for a round of d's size.
+func (d *Double) isWaiting(p round, kv sdk.KV) bool {
+	return kv.Lease != 0 && kv.CreateRevision > p.last && string(kv.Value) == strconv.Itoa(d.n)
+}
+
+// lead opens the barrier if p, which lists all keys, allows that. Otherwise it waits for a change.
+func (d *Double) lead(ctx context.Context, p round, own *waitqueue.Waiter) error {
+	next, err := d.selectParticipants(p)
+	if err != nil {
+		return err
+	}
+	if len(next) == d.n && p.all[0].CreateRevision > p.last {
+		return d.admit(ctx, p, next)
+	}
+	return own.Block(ctx, func(ctx context.Context) error {
+		return waitqueue.AwaitNamedEvent(ctx, d.session.Client(), d.name, p.rev, d.wakeFilter(p, own))
+	})
+}
+
+// follow waits until a round reaches the caller, or until its key or the one ahead is deleted.
+func (d *Double) follow(ctx context.Context, p round, own *waitqueue.Waiter, ahead sdk.KV) error {
+	c := d.session.Client()
+	reached := func(e sdk.Event) bool {
+		var now round
+		return !now.parse(e.KV.Value) || now.last >= own.Rev
+	}
+	return own.Block(ctx, func(ctx context.Context) error {
+		return await.First(ctx,
+			await.For(c, d.name, p.rev, reached),
+			await.For(c, ahead.Key, p.rev, nil, sdk.WithFilterPut()),
+			await.For(c, own.Key, p.rev, nil, sdk.WithFilterPut()))
+	})
 }
 
 // selectParticipants returns up to n keys for the next round. The first waiter decides the size,
@@ -222,9 +266,6 @@ func (d *Double) admit(ctx context.Context, p round, participants []sdk.KV) erro
 //   - The round's state changes.
 //   - The caller's key is deleted.
 //   - The caller is first in line, and enough participants are waiting.
-//
-// The other waiters are not woken, to avoid duplicate work. The last participant to arrive needs no
-// wakeup, because it checks the state itself.
 func (d *Double) wakeFilter(p round, own *waitqueue.Waiter) func(sdk.Event) bool {
 	waiting := make(map[string]int64, len(p.all))
 	for _, kv := range p.all {
@@ -244,12 +285,15 @@ func (d *Double) wakeFilter(p round, own *waitqueue.Waiter) func(sdk.Event) bool
 		if waiting[own.Key] == 0 {
 			return true // the caller's key was deleted
 		}
+		if len(waiting) < d.n {
+			return false
+		}
 		for _, rev := range waiting {
 			if rev < own.Rev {
 				return false
 			}
 		}
-		return len(waiting) >= d.n
+		return true
 	}
 }
 
@@ -258,6 +302,7 @@ type Inside struct {
 	held    *waitqueue.Held
 	barrier *Double
 	last    int64 // create revision of the round's last participant
+	opened  int64 // mod revision of the key NAME while the round is open
 
 	leaving outcome.Finalizer
 }
@@ -301,8 +346,10 @@ func (i *Inside) leave(ctx context.Context) error {
 	}
 	waiting, cancel := waitqueue.Join(ctx, d.session)
 	defer cancel()
-	for {
-		p, err := d.readRound(waiting)
+	for opened := i.opened; ; {
+		// The keys matter only while the round is open.
+		keys := d.getKeys(sdk.Ascending, sdk.WithMaxCreateRev(i.last))
+		p, err := d.readRound(waiting, keys, sdk.CmpMod(d.name, "=", opened))
 		if err != nil {
 			return cmp.Or(i.held.Err(), errorSet.Describe(d.name, err))
 		}
@@ -316,6 +363,8 @@ func (i *Inside) leave(ctx context.Context) error {
 			return i.held.Leave(ctx)
 		case p.state == broken:
 			return errors.Join(fmt.Errorf("%w: %s", ErrBroken, d.name), i.held.Leave(ctx))
+		case p.mod != opened:
+			opened = p.mod // the state was written again, but has not changed
 		case len(inside) < d.n:
 			err = d.setState(waiting, p, broken, p.last)
 		case !slices.ContainsFunc(inside, func(kv sdk.KV) bool { return !strings.HasSuffix(string(kv.Value), done) }):
@@ -323,14 +372,16 @@ func (i *Inside) leave(ctx context.Context) error {
 		default:
 			// Wait for the round to end. The last participant to call Leave records that in the
 			// barrier's own key, NAME.
-			err = waitqueue.AwaitNamedEvent(waiting, d.session.Client(), d.name, p.rev, d.mayEndRound)
+			c := d.session.Client()
+			isInside := func(e sdk.Event) bool {
+				return slices.ContainsFunc(inside, func(kv sdk.KV) bool { return kv.Key == e.KV.Key })
+			}
+			err = await.First(waiting,
+				await.For(c, d.name, p.rev, nil),
+				await.For(c, d.prefix, p.rev, isInside, sdk.WithPrefix(), sdk.WithFilterPut()))
 		}
 		if err != nil {
 			return cmp.Or(i.held.Err(), errorSet.Describe(d.name, err))
 		}
 	}
-}
-
-func (d *Double) mayEndRound(e sdk.Event) bool {
-	return e.KV.Key == d.name || e.Type == sdk.Delete && strings.HasPrefix(e.KV.Key, d.prefix)
 }

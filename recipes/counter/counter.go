@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/recipes/internal/outcome"
@@ -27,6 +28,7 @@ type Counter struct {
 	additions uint64
 	value     int64 // the sum as last seen
 	mod       int64 // the mod revision of the counter's key, as last seen
+	version   int64 // its version, as last seen
 }
 
 // New returns the counter with the given name, whose initial value is 0. It sends no request. A
@@ -77,6 +79,7 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 	ctx, cancel := waitqueue.Join(ctx, c.session)
 	defer cancel()
 	maybe := false // an earlier attempt may have been applied
+	contest := newContest()
 	// fresh is true once this call has read the value from the store.
 	for fresh := false; ; fresh = true {
 		sum := c.value + delta
@@ -87,33 +90,43 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 			sum = c.value // make the comparison below fail, so that the transaction reads the value
 			c.mod = -1
 		}
-		r, doubt, err := outcome.WaitTxn(ctx, c.session.Client(), sdk.Txn{
+		t := sdk.Txn{
 			If: []sdk.Cmp{sdk.CmpMod(c.name, "=", c.mod)},
 			Then: []sdk.Op{
 				sdk.OpPut(c.name, strconv.AppendInt(nil, sum, 10)),
 				sdk.OpPut(c.note, fmt.Appendf(nil, "%d %d", c.additions, sum), sdk.WithLease(c.session.Lease())),
 			},
 			Else: []sdk.Op{sdk.OpGet(c.name), sdk.OpGet(c.note)},
-		})
+		}
+		if contest.starving() {
+			t.Else = append([]sdk.Op{claim(c.name)}, t.Else...)
+		}
+		sent := time.Now()
+		r, doubt, err := outcome.WaitTxn(ctx, c.session.Client(), t)
 		if err != nil {
 			c.session.Heed(err)
 			return 0, c.describeFailure(err, maybe)
 		}
 		if r.Succeeded {
-			c.value, c.mod = sum, r.Header.Revision
+			c.value, c.mod, c.version = sum, r.Header.Revision, c.version+1
 			return sum, nil
 		}
-		invalid := c.recordValue(r)
+		reads, value, version := r.Results[len(r.Results)-2:], c.value, c.version
+		invalid := c.recordValue(reads[0])
 		// The counter has changed, so a delayed duplicate of this attempt can no longer succeed.
 		// The key c.note shows whether it was this attempt that changed the counter. That key
 		// expires with the lease, so if it is missing, the outcome is unknown.
-		note, noted := r.Results[1].Get.First()
+		note, noted := reads[1].Get.First()
 		if which, sum, _ := strings.Cut(string(note.Value), " "); doubt && which == strconv.FormatUint(c.additions, 10) {
 			return strconv.ParseInt(sum, 10, 64)
 		}
 		maybe = maybe || doubt && !noted
 		if invalid != nil {
 			return 0, c.describeFailure(invalid, maybe)
+		}
+		claimed := c.value == value && c.version == version+1
+		if !contest.lost(ctx, time.Since(sent), claimed) {
+			return 0, c.describeFailure(context.Cause(ctx), maybe)
 		}
 	}
 }
@@ -128,11 +141,11 @@ func (c *Counter) describeFailure(err error, maybe bool) error {
 
 // recordValue remembers the value that r has read. It does not remember the revision of an invalid
 // value, because the next addition would then overwrite that value.
-func (c *Counter) recordValue(r sdk.TxnResult) error {
-	kv, _ := r.Results[0].Get.First()
+func (c *Counter) recordValue(r sdk.OpResult) error {
+	kv, _ := r.Get.First()
 	value, err := c.parseValue(kv)
 	if err == nil {
-		c.value, c.mod = value, kv.ModRevision
+		c.value, c.mod, c.version = value, kv.ModRevision, kv.Version
 	}
 	return err
 }

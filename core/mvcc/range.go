@@ -159,6 +159,17 @@ func (s *snapshot) scan(key, end []byte, yield func(ref uint64) bool) {
 	}
 }
 
+// scanAt is like scan, but may leave out keys that do not exist at revision rev. At the current
+// revision it leaves out all of them, and skips each subtree that has only tombstones. A busy lock
+// has a few live keys among a tombstone for every turn since the last compaction.
+func (s *snapshot) scanAt(rev int64, key, end []byte, yield func(ref uint64) bool) {
+	if rev < s.rev {
+		s.scan(key, end, yield)
+	} else if from, to := s.ranks(key, end); from < to {
+		s.root.eachLive(from, to, yield)
+	}
+}
+
 // ranks returns two counts of live keys: those that sort before the range's start, and those that
 // sort before its end.
 func (s *snapshot) ranks(key, end []byte) (from, to int64) {
@@ -224,7 +235,7 @@ func (s *snapshot) RangeEach(o RangeOptions, yield func(Record) bool) error {
 		}
 		return nil
 	}
-	s.scan(o.Key, o.End, visit)
+	s.scanAt(rev, o.Key, o.End, visit)
 	return nil
 }
 
@@ -298,7 +309,7 @@ func (s *snapshot) rangePast(o *RangeOptions, rev int64, res *RangeResult) {
 func (s *snapshot) collect(o *RangeOptions, rev int64, res *RangeResult) {
 	inOrder, past, filtered := o.inKeyOrder(), rev < s.rev, o.filtered()
 	var count int64
-	s.scan(o.Key, o.End, func(ref uint64) bool {
+	s.scanAt(rev, o.Key, o.End, func(ref uint64) bool {
 		res.Seen++
 		r, ok := s.recordAt(ref, rev)
 		if !ok {

@@ -35,3 +35,24 @@ func TestSortedReadOfOneKeyDoesNotCopyTheRange(t *testing.T) {
 		}
 	}
 }
+
+// Each turn with a lock leaves a tombstone, which later turns must not pay for.
+func TestSortedReadSkipsDeletedKeys(t *testing.T) {
+	s := New()
+	for i := range 3000 {
+		key := fmt.Appendf(nil, "k%04d", i)
+		tx := s.Begin()
+		tx.Put(key, nil, 0)
+		tx.Commit()
+		if i%500 != 7 {
+			tx = s.Begin()
+			tx.DeleteRange(key, nil, nil)
+			tx.Commit()
+		}
+	}
+	o := RangeOptions{Key: []byte("k0100"), End: []byte("k2500"), SortBy: SortCreate, Order: OrderDescend, Limit: 1}
+	r, err := s.Publish().Range(o)
+	if err != nil || r.Seen != 4 || len(r.KVs) != 1 || string(r.KVs[0].Key()) != "k2007" {
+		t.Errorf("got %+v, %v; want k2007 after examining 4 keys", r, err)
+	}
+}

@@ -135,6 +135,29 @@ func (nd *node) countLive() uint64 {
 	return sum
 }
 
+// eachLive visits the live items below nd whose ranks among them are in [from, to). It reports
+// false if yield does.
+func (nd *node) eachLive(from, to int64, yield func(ref uint64) bool) bool {
+	for i := 0; i < int(nd.n) && to > 0; i++ {
+		ref := nd.refs[i]
+		live := int64(ref)
+		if nd.children == nil {
+			live = int64(ref>>63 ^ 1)
+		}
+		switch {
+		case live == 0 || live <= from:
+		case nd.children == nil:
+			if !yield(ref) {
+				return false
+			}
+		case !nd.children[i].eachLive(from, to, yield):
+			return false
+		}
+		from, to = from-live, to-live
+	}
+	return true
+}
+
 // lookup returns the index item of key.
 func lookup(h *history, root *node, key []byte) (ref uint64, ok bool) {
 	nd := root

@@ -22,11 +22,8 @@ func (v *View) Visits(o RangeOptions) (examined, skipped int64) {
 	}
 	from, to := v.ranks(o.Key, o.End)
 	n := to - from
-	if n == 0 {
-		return 0, 0
-	}
-	if !page {
-		return n, max(0, v.countItems(o.Key, o.End)-n)
+	if n == 0 || !page {
+		return n, 0 // see scanAt
 	}
 	if o.Limit > 0 {
 		n = min(n, o.Limit)
@@ -41,8 +38,8 @@ func (v *View) Visits(o RangeOptions) (examined, skipped int64) {
 }
 
 // Entries returns the number of live keys in a range, and an estimate of the number of deleted keys
-// in that range that are still in the index. A txn comparison or a delete over the range visits
-// both kinds. Entries takes logarithmic time.
+// in that range that are still in the index. A delete over the range visits both kinds, and a txn
+// comparison only the first. Entries takes logarithmic time.
 func (v *View) Entries(key, end []byte) (live, deleted int64) {
 	if len(end) == 0 {
 		return 1, 0

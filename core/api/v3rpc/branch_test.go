@@ -180,10 +180,10 @@ func TestDeletedKeysCountAsExamined(t *testing.T) {
 		"first key":      {rangeOp(&pb.RangeRequest{Key: from, RangeEnd: to, Limit: 1}), 1},
 		"only key":       {rangeOp(&pb.RangeRequest{Key: []byte("a/0"), RangeEnd: to, Limit: 10}), 1},
 		"page":           {rangeOp(&pb.RangeRequest{Key: from, RangeEnd: to, Limit: 2}), skipped},
-		"sorted":         {rangeOp(&pb.RangeRequest{Key: from, RangeEnd: to, Limit: 1, SortTarget: pb.RangeRequest_CREATE}), skipped},
+		"sorted":         {rangeOp(&pb.RangeRequest{Key: from, RangeEnd: to, Limit: 1, SortTarget: pb.RangeRequest_CREATE}), 2},
 		"other keys":     {rangeOp(&pb.RangeRequest{Key: to, RangeEnd: []byte{0}, Revision: old}), 0},
 		"deletion":       {deletion, skipped},
-		"comparison":     {txnOp(&pb.TxnRequest{Compare: []*pb.Compare{{Key: from, RangeEnd: to}}}), skipped},
+		"comparison":     {txnOp(&pb.TxnRequest{Compare: []*pb.Compare{{Key: from, RangeEnd: to}}}), 2},
 	} {
 		if got := txnKeysExamined(n.View().KV, &pb.TxnRequest{Success: []*pb.RequestOp{c.op}}); got < c.want/2 || got > 2*c.want {
 			t.Errorf("%s: %d keys, want about %d", name, got, c.want)

@@ -63,7 +63,8 @@ func txnKeysExamined(view *mvcc.View, r *pb.TxnRequest) (most int64) {
 // comparedKeys is like keysExamined, for the comparisons of a txn. It ignores nested txns.
 func comparedKeys(view *mvcc.View, r *pb.TxnRequest) (keys int64) {
 	for _, c := range r.Compare {
-		keys += asKeys(view.Entries(c.GetKey(), c.GetRangeEnd()))
+		live, _ := view.Entries(c.GetKey(), c.GetRangeEnd())
+		keys += live
 	}
 	return keys
 }

@@ -140,6 +140,7 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 // Close ends all connections, calls and watches, and waits for the client's goroutines. Close
 // sessions first; otherwise their leases remain until they expire.
 func (c *Client) Close() error {
+	c.conn.sessions.close()
 	c.stopProfile()
 	c.revoker.close()
 	return c.conn.close()

@@ -1,6 +1,7 @@
 package sdk
 
 import (
+	"sync"
 	"time"
 
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
@@ -25,4 +26,23 @@ func (f *failover) Recovered() <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.mu.pace.ended
+}
+
+// SessionPool implements [clientinfo.Conn].
+func (f *failover) SessionPool(create func() clientinfo.Pool) clientinfo.Pool {
+	f.sessions.once.Do(func() { f.sessions.pool = create() })
+	return f.sessions.pool
+}
+
+// lazyPool holds the result of [failover.SessionPool].
+type lazyPool struct {
+	once sync.Once
+	pool clientinfo.Pool
+}
+
+func (p *lazyPool) close() {
+	p.once.Do(func() {})
+	if p.pool != nil {
+		p.pool.Close()
+	}
 }

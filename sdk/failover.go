@@ -42,6 +42,7 @@ type failover struct {
 	binding  *binding.Binding
 	pulse    pulse.Tracker
 	kept     atomic.Pointer[keptStream]
+	sessions lazyPool
 
 	failure      atomic.Pointer[Error]     // the last failure since an answer, or nil; see pace.go
 	failedAt     atomic.Pointer[time.Time] // the time of the first such failure

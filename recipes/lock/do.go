@@ -24,7 +24,10 @@ func WithNoWait() Option {
 }
 
 // Do waits for the named lock, calls fn once and releases the lock, even if fn panics. It returns
-// fn's error. Any number of goroutines may call Do; each call has a session of its own.
+// fn's error. Any number of goroutines may call Do; each call has a session to itself.
+//
+// Calls that follow each other within a second pass their sessions on, so that each needs only two
+// writes. A session that is passed on has no keys, and ends after an idle second or with the client.
 //
 // Do waits through outages until ctx ends. It returns a permanent error, such as a wrong password
 // or a missing permission, at once.

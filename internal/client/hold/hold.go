@@ -39,37 +39,92 @@ type Hooks struct {
 func Run(
 	ctx context.Context, c *sdk.Client, ttl time.Duration, h Hooks, use func(*sdk.Session) (again bool, err error),
 ) error {
+	return run(ctx, c, nil, ttl, h, func(s *sdk.Session) (Next, error) {
+		again, err := use(s)
+		if again {
+			return Again, err
+		}
+		return Close, err
+	})
+}
+
+// Next says what follows the use of a session.
+type Next int
+
+const (
+	// Close closes the session.
+	Close Next = iota
+	// Again closes the session and starts over with another.
+	Again
+	// Reuse lets a later call have the session, unless a key is still attached to its lease. No
+	// request that could attach or delete one may be in flight.
+	Reuse
+)
+
+// RunPooled is like [Run], but calls that follow each other closely pass their sessions on. The
+// context of such a session has none of the values of ctx.
+func RunPooled(
+	ctx context.Context, c *sdk.Client, ttl time.Duration, h Hooks, use func(*sdk.Session) (Next, error),
+) error {
+	return run(ctx, c, poolOf(ctx, c), ttl, h, use)
+}
+
+func run(
+	ctx context.Context, c *sdk.Client, p *pool, ttl time.Duration, h Hooks, use func(*sdk.Session) (Next, error),
+) error {
 	backoff := retry.Jittered(100*time.Millisecond, time.Second)
 	for {
-		again, err := attempt(ctx, c, ttl, h, use)
-		if !again || ctx.Err() != nil || (h.Retry != nil && !h.Retry(err)) || !backoff.Wait(ctx) {
+		next, err := attempt(ctx, c, p, ttl, h, use)
+		if next != Again || ctx.Err() != nil || (h.Retry != nil && !h.Retry(err)) || !backoff.Wait(ctx) {
 			return err
 		}
 	}
 }
 
+// attempt calls use once. The pool may be nil.
 func attempt(
-	ctx context.Context, c *sdk.Client, ttl time.Duration, h Hooks, use func(*sdk.Session) (bool, error),
-) (again bool, err error) {
+	ctx context.Context, c *sdk.Client, p *pool, ttl time.Duration, h Hooks, use func(*sdk.Session) (Next, error),
+) (next Next, err error) {
+	s, repeated := p.take(ttl)
+	if s == nil {
+		if s, err = open(ctx, c, ttl, repeated); IsOutage(err) {
+			return Again, err
+		} else if err != nil {
+			return Close, err
+		}
+	}
+	defer func() {
+		if next == Reuse && repeated && isEmpty(ctx, s) && p.put(s, ttl) {
+			return
+		}
+		if err := closeSession(ctx, s); err != nil && h.NotRevoked != nil {
+			h.NotRevoked(s, err)
+		}
+		if next == Reuse {
+			p.noteUse()
+		}
+	}()
+	return use(s)
+}
+
+func open(ctx context.Context, c *sdk.Client, ttl time.Duration, pooled bool) (*sdk.Session, error) {
 	var opts []sdk.SessionOption
 	if ttl != 0 {
 		opts = append(opts, sdk.WithTTL(ttl))
 	}
-	s, err := sdk.NewSession(ctx, c, opts...)
-	if err != nil {
-		return IsOutage(err), err
+	if pooled {
+		ctx = withoutValues{ctx}
 	}
-	defer func() {
-		if s.Err() != nil {
-			return // a lost session revokes its lease in the background
-		}
-		ctx, cancel := context.WithTimeout(ctx, min(closeTime, time.Until(s.Deadline())))
-		defer cancel()
-		if err := s.Close(ctx); err != nil && h.NotRevoked != nil {
-			h.NotRevoked(s, err)
-		}
-	}()
-	return use(s)
+	return sdk.NewSession(ctx, c, opts...)
+}
+
+func closeSession(ctx context.Context, s *sdk.Session) error {
+	if s.Err() != nil {
+		return nil // a lost session revokes its lease in the background
+	}
+	ctx, cancel := context.WithTimeout(ctx, min(closeTime, time.Until(s.Deadline())))
+	defer cancel()
+	return s.Close(ctx)
 }
 
 // IsOutage reports whether a wait that failed with err may succeed on a new session.

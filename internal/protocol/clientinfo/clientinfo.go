@@ -29,7 +29,13 @@ type Conn interface {
 	NoteAnswer()
 	// Recovered returns a channel that is closed by the next answer that follows a failure.
 	Recovered() <-chan struct{}
+	// SessionPool returns the client's pool of idle sessions, which the first call creates. The client
+	// closes the pool before its connections. The result is nil if it did so before the first call.
+	SessionPool(create func() Pool) Pool
 }
+
+// A Pool holds resources of a client that are not in use.
+type Pool interface{ Close() }
 
 // Allowed reports whether a call made with ctx may share a request, a stream or a lease with other
 // calls. Sharing is not allowed if the context can select the user who makes the call. A context

@@ -28,12 +28,12 @@
 //
 // A lost session always results in an error. A user needs permission only for the prefix.
 //
-// A key that has to wait is parked on a 5 s lease that the waiters of a client share, and moves
-// back to the session's lease before it is held. Every such move is conditional on the key's last
-// change, so a delayed request cannot park a held key. Keys are parked only on members that allow
-// the move back even when the store is full. A Shared key is parked only if no other call uses its
-// session. Otherwise a server writes a mark, which is a second key on a short lease, and [SweepFor]
-// deletes the Shared key when the mark expires.
+// A key that has waited for a moment (see parkDelay) is parked on a 5 s lease that the waiters of a
+// client share. It moves back to the session's lease before it is held. Every such move is
+// conditional on the key's last change, so a delayed request cannot park a held key. Keys are
+// parked only on members that allow the move back even when the store is full. A Shared key is
+// parked only if no other call uses its session. Otherwise a server writes a mark, which is a
+// second key on a short lease, and [SweepFor] deletes the Shared key when the mark expires.
 //
 // After a creation with an unknown outcome, a delayed request may still arrive. Leaving therefore
 // sets a fence, the key NAME\x00NONCE, which makes that request fail. The fence is deleted after 4

@@ -45,6 +45,8 @@ type Held struct {
 	token  sdk.Token
 	ctx    context.Context
 	public heldContext // ctx, as Context returns it
+	// caller, if set, is the context of a Task. Its values stand in for those of a pooled session.
+	caller context.Context
 	cancel context.CancelCauseFunc
 	turn   chan struct{} // serializes Update
 	leave  outcome.Finalizer
@@ -154,6 +156,7 @@ func (h *Held) Leave(ctx context.Context) error {
 		}
 		switch err := h.waiter.remove(attempt); {
 		case err == nil:
+			h.waiter.released.Store(true)
 			return nil
 		case attempt.Err() != nil:
 			return h.errs.Describe(h.name, h.leave.Detach(ctx, h.waiter.cfg.Session.Done(), h.waiter.Leave))

@@ -24,7 +24,13 @@ type heldContext struct {
 	held *Held
 }
 
-func (c *heldContext) Value(key any) any { return c.held.value(c.Context, key) }
+func (c *heldContext) Value(key any) any {
+	v := c.held.value(c.Context, key)
+	if v == nil && c.held.caller != nil {
+		return c.held.caller.Value(key)
+	}
+	return v
+}
 
 // value implements the Value method of a context that depends on h.
 func (h *Held) value(parent context.Context, key any) any {

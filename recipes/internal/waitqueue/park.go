@@ -15,9 +15,16 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// parkDelay is how long a waiter's key stays on the session's lease before it is parked, that is,
-// moved to a short lease. A wait that ends sooner needs no additional writes.
-const parkDelay = 20 * time.Millisecond
+// parkDelay returns how long a waiter's key stays on a session's lease with the given TTL before it
+// is parked, that is, moved to a short lease. A wait that ends sooner needs no additional writes,
+// but a waiter that dies sooner blocks the queue for the whole TTL. The product of delay and TTL is
+// therefore constant: the delay is 900 ms for a TTL of up to 10 s, and 150 ms for a minute. It is
+// at least 20 ms.
+func parkDelay(ttl time.Duration) time.Duration {
+	const longest = 900 * time.Millisecond
+	delay := time.Duration(float64(10*longest) / ttl.Seconds())
+	return min(max(delay, 20*time.Millisecond), longest)
+}
 
 // errExpired means that a waiter lost its place because its short lease was not renewed in time.
 var errExpired = errors.New("the waiter's key expired because its lease was not renewed in time")
@@ -41,7 +48,7 @@ func (p *Waiter) Block(ctx context.Context, watch func(context.Context) error) e
 		return watch(ctx)
 	}
 	if p.parking.due.IsZero() {
-		p.parking.due = time.Now().Add(parkDelay)
+		p.parking.due = time.Now().Add(parkDelay(p.cfg.Session.TTL()))
 	}
 	watching, stop := context.WithCancel(ctx)
 	defer stop()
@@ -89,7 +96,7 @@ func (p *Waiter) attachShortLease(ctx context.Context) (*shortLease, error) {
 	}
 	// Park a key only if it could move back to the session's lease even when the store is full.
 	// Only members that report a history ID allow that move.
-	if p.cfg.Session.Client().History() == "" || len(p.Key)+len(p.Value) > keyspace.MaxParked {
+	if !p.onMuster() || len(p.Key)+len(p.Value) > keyspace.MaxParked {
 		return nil, nil
 	}
 	err := p.park(ctx)

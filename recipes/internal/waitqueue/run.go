@@ -15,8 +15,8 @@ import (
 // retryDelay is the delay between two runs of a Task.
 const retryDelay = 100 * time.Millisecond
 
-// A Task describes a function to run while a key is held. The task opens its own session for the
-// key.
+// A Task describes a function to run while a key is held. The task has a session to itself, which
+// it may take over from an earlier task; see [hold.RunPooled].
 type Task struct {
 	Client   *sdk.Client
 	ErrorSet ErrorSet
@@ -39,9 +39,16 @@ type Task struct {
 func (t Task) Run(ctx context.Context) (lost, err error) {
 	var started bool
 	var attemptErr error
-	err = hold.Run(ctx, t.Client, t.TTL, t.Hooks, func(s *sdk.Session) (again bool, err error) {
-		started, lost, attemptErr = t.attempt(ctx, s)
-		return !started && (hold.IsOutage(attemptErr) || errors.Is(attemptErr, t.ErrorSet.Lost)), attemptErr
+	err = hold.RunPooled(ctx, t.Client, t.TTL, t.Hooks, func(s *sdk.Session) (hold.Next, error) {
+		var first *Waiter
+		started, lost, attemptErr = t.attempt(ctx, Config{Session: s, first: &first})
+		switch {
+		case !started && (hold.IsOutage(attemptErr) || errors.Is(attemptErr, t.ErrorSet.Lost)):
+			return hold.Again, attemptErr
+		case lost == nil && first != nil && first.settled():
+			return hold.Reuse, attemptErr
+		}
+		return hold.Close, attemptErr
 	})
 	if started {
 		return lost, err
@@ -60,8 +67,15 @@ func (t Task) Backoff(ctx context.Context) error {
 	return nil
 }
 
-func (t Task) attempt(ctx context.Context, s *sdk.Session) (started bool, lost, err error) {
-	c := Config{Session: s, Private: true, Foreign: t.Hooks.Foreign}
+// settled reports whether the waiter was turned away or has deleted its key, and no delayed request
+// can affect a later waiter on its session. A key that is named after the lease would be reused.
+func (p *Waiter) settled() bool {
+	turnedAway := p.Rev == 0 && p.head.Key != ""
+	return p.unique && p.doubts == 0 && (turnedAway || p.released.Load())
+}
+
+func (t Task) attempt(ctx context.Context, c Config) (started bool, lost, err error) {
+	c.Private, c.Foreign = true, t.Hooks.Foreign
 	if c.Foreign == nil {
 		c.Foreign = func(key string) {
 			slog.WarnContext(ctx, "waiting for a key that belongs to another name", "name", t.Name, "key", key)
@@ -71,6 +85,7 @@ func (t Task) attempt(ctx context.Context, s *sdk.Session) (started bool, lost, 
 	if err != nil {
 		return false, nil, err
 	}
+	h.caller = context.WithoutCancel(ctx)
 	defer h.End()
 	if err := h.Err(); err != nil {
 		return false, nil, err
@@ -104,9 +119,11 @@ func (h *Held) release(ctx context.Context) error {
 	s := h.waiter.cfg.Session
 	ctx, stop := context.WithTimeout(ctx, min(cleanupTime, time.Until(s.Deadline())))
 	defer stop()
-	if r, err := s.Client().Delete(ctx, h.waiter.Key); err == nil && r.Deleted == 0 {
+	r, err := s.Client().Delete(ctx, h.waiter.Key)
+	if err == nil && r.Deleted == 0 {
 		return h.errs.Describe(h.name, ErrGone)
 	}
+	h.waiter.released.Store(err == nil)
 	return nil
 }
 

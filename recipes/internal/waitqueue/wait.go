@@ -59,6 +59,11 @@ func (p *Waiter) wait(ctx context.Context) error {
 // Values are omitted if possible, because every waiter would get a copy of the holder's. etcd omits
 // the leases with them, so a key that seems to have no lease is read again in full.
 func (p *Waiter) readAhead(ctx context.Context, withHead bool) (sdk.TxnResult, error) {
+	known := p.ahead
+	p.ahead = sdk.TxnResult{}
+	if known.Succeeded && !slices.ContainsFunc(known.Results, lacksLease) {
+		return known, nil
+	}
 	read := func(opts ...sdk.Option) (sdk.TxnResult, error) {
 		ops := []sdk.Op{p.getFirst(sdk.Descending, append(opts, sdk.WithMaxCreateRev(p.Rev-1))...)}
 		if withHead {
@@ -66,7 +71,7 @@ func (p *Waiter) readAhead(ctx context.Context, withHead bool) (sdk.TxnResult, e
 		}
 		return p.Read(ctx, sdk.Txn{If: p.Guard(), Then: ops})
 	}
-	if isMuster := p.cfg.Session.Client().History() != ""; isMuster {
+	if p.onMuster() {
 		r, err := read(sdk.WithKeysOnly())
 		if err != nil || !slices.ContainsFunc(r.Results, lacksLease) {
 			return r, err
@@ -74,6 +79,9 @@ func (p *Waiter) readAhead(ctx context.Context, withHead bool) (sdk.TxnResult, e
 	}
 	return read()
 }
+
+// onMuster reports whether the cluster is known not to be etcd.
+func (p *Waiter) onMuster() bool { return p.cfg.Session.Client().History() != "" }
 
 func lacksLease(r sdk.OpResult) bool {
 	kv, found := r.Get.First()

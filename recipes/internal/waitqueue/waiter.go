@@ -47,8 +47,8 @@ type Config struct {
 	// that is disconnected or loses its permission then blocks others only for ParkTTL, instead of
 	// for its session's TTL.
 	Park bool
-	// Private means that the caller uses the session only for this call, and closes it when the call
-	// fails or the key is released. No other call can then share the waiter's key, NAME/LEASE.
+	// Private means that the caller has the session to itself, and closes it afterwards unless the
+	// waiter is settled. No other call can then share the waiter's key, NAME/LEASE.
 	Private bool
 	// Remote means that a server waits on behalf of a remote caller. It implies Park, and the key
 	// gets a short lease of its own, because the server's client acts for many users. The server
@@ -57,6 +57,8 @@ type Config struct {
 	// Foreign, if set, is called before the default way of waiting blocks on a key of another name;
 	// see await.IsForeign.
 	Foreign func(key string)
+
+	first **Waiter // if set, receives the first waiter that is made from this Config
 }
 
 // A Waiter is one key in the wait queue.
@@ -76,6 +78,10 @@ type Waiter struct {
 	head  sdk.KV // the first key in the queue; set only if the transaction to create p.Key failed
 	front bool   // no older key was in the queue when this key was created
 	found bool   // the shared key was created by an earlier call
+	// ahead, if it has results, is what the creation of the key read in place of readAhead.
+	ahead sdk.TxnResult
+	// unique is set if no other waiter will ever have a key of the same name.
+	unique bool
 	// Number of create requests whose outcome is unknown and that may still be executed.
 	doubts int
 	// Name of a key that, once it exists, makes delayed create requests fail. Empty if there is no
@@ -90,10 +96,14 @@ type Waiter struct {
 
 	removals atomic.Int32 // attempts to delete the key
 	missing  atomic.Bool  // the first attempt to delete the key found that it was already gone
+	released atomic.Bool  // the first attempt to delete the held key was confirmed
 }
 
 func newWaiter(c Config) *Waiter {
-	p := &Waiter{cfg: c, lease: c.Session.Lease()}
+	p := &Waiter{cfg: c, lease: c.Session.Lease(), unique: !c.Shared}
+	if c.first != nil && *c.first == nil {
+		*c.first = p
+	}
 	if c.Shared {
 		p.Key, _ = c.sharedKeys()
 		// A private session is used by only one call, so its key is not really shared.
@@ -281,8 +291,8 @@ func (p *Waiter) creation(when []sdk.Cmp) sdk.Txn {
 		own = []string{key, twin}
 	}
 	// Counting the keys is enough: a new key has the highest create revision, so it is first only
-	// if no other key exists. A sorted read would visit every key that the queue has had since the
-	// last compaction.
+	// if no other key exists. On etcd, a sorted read would visit every key that the queue has had
+	// since the last compaction.
 	count := sdk.OpGet(p.cfg.Prefix+p.cfg.WaitsFor, sdk.WithPrefix(), sdk.WithLimit(1), sdk.WithKeysOnly())
 	// A member reserves memory for the larger branch, and the head's value may be large. Only a
 	// conditional creation needs the head's lease, which etcd omits along with the value.
@@ -294,6 +304,11 @@ func (p *Waiter) creation(when []sdk.Cmp) sdk.Txn {
 		If:   when,
 		Then: []sdk.Op{sdk.OpPut(p.Key, p.cfg.Value, sdk.WithLease(p.cfg.Session.Lease())), count},
 		Else: []sdk.Op{head},
+	}
+	// A call that may have to wait needs to know for whom, and reading that here saves a request.
+	// Only a member is fast enough at it to be asked when the queue may well be empty.
+	if len(when) == 0 && p.cfg.Wait == nil && p.onMuster() {
+		t.Then = []sdk.Op{p.getFirst(sdk.Descending, sdk.WithKeysOnly()), t.Then[0], head}
 	}
 	for _, key := range own {
 		t.If = append(t.If, sdk.CmpCreate(key, "=", 0))
@@ -319,6 +334,11 @@ func (p *Waiter) create(ctx context.Context, when ...sdk.Cmp) error {
 	p.Header, p.Value = r.Header, p.cfg.Value
 	if r.Succeeded {
 		p.Rev, p.Mod, p.lease, p.found = r.Header.Revision, r.Header.Revision, s.Lease(), false
+		if before := r.Results[0].Get; before != nil {
+			p.front, p.ahead = before.Count == 0, r
+			p.ahead.Results = []sdk.OpResult{r.Results[0], r.Results[2]}
+			return nil
+		}
 		keys := r.Results[1].Get
 		p.front = keys.Count == 0 || keys.Count == 1 && keys.KVs[0].Key == p.Key
 		return nil

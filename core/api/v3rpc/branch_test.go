@@ -180,7 +180,7 @@ func TestDeletedKeysCountAsExamined(t *testing.T) {
 		"first key":      {rangeOp(&pb.RangeRequest{Key: from, RangeEnd: to, Limit: 1}), 1},
 		"only key":       {rangeOp(&pb.RangeRequest{Key: []byte("a/0"), RangeEnd: to, Limit: 10}), 1},
 		"page":           {rangeOp(&pb.RangeRequest{Key: from, RangeEnd: to, Limit: 2}), skipped},
-		"sorted":         {rangeOp(&pb.RangeRequest{Key: from, RangeEnd: to, Limit: 1, SortTarget: pb.RangeRequest_CREATE}), 2},
+		"sorted":         {rangeOp(&pb.RangeRequest{Key: from, RangeEnd: to, SortTarget: pb.RangeRequest_CREATE}), 2},
 		"other keys":     {rangeOp(&pb.RangeRequest{Key: to, RangeEnd: []byte{0}, Revision: old}), 0},
 		"deletion":       {deletion, skipped},
 		"comparison":     {txnOp(&pb.TxnRequest{Compare: []*pb.Compare{{Key: from, RangeEnd: to}}}), 2},

@@ -100,7 +100,9 @@ func TestASessionIsPassedOnOnlyIfItIsAsGoodAsNew(t *testing.T) {
 		c, wire := recipetest.Wired(t, m.Dial)
 		for name, spoil := range map[string]func(idle int64){
 			"attached key": func(int64) {
-				doTurn(t, c, func(lease int64) { must.Have(other.Put(t.Context(), "job-data", nil, sdk.WithLease(lease)))(t) })
+				doTurn(t, c, func(lease int64) {
+					must.Have(other.Put(t.Context(), "job-data", nil, sdk.WithLease(lease)))(t)
+				})
 			},
 			"failed release": func(int64) {
 				doTurn(t, c, func(int64) { wire.At("DeleteRange", recipetest.Deny) })
@@ -119,7 +121,8 @@ func TestASessionIsPassedOnOnlyIfItIsAsGoodAsNew(t *testing.T) {
 			doTurn(t, c, nil)
 			idle := doTurn(t, c, nil)
 			spoil(idle)
-			if keys, leases := countKeys(t, c, "job"), must.Have(c.Leases(t.Context()))(t); keys != 0 || len(leases) != 0 {
+			keys, leases := countKeys(t, c, "job"), must.Have(c.Leases(t.Context()))(t)
+			if keys != 0 || len(leases) != 0 {
 				t.Errorf("%s: %d keys and %d leases are left", name, keys, len(leases))
 			}
 			if doTurn(t, c, nil) == idle {

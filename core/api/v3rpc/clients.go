@@ -24,15 +24,15 @@ const disconnectDelay = time.Second
 // block: a user whom this member does not know yet counts as anonymous.
 func (l *limits) clientOf(ctx context.Context, vital bool) budget.Client {
 	c := budget.Client{Conn: l.guard.carrier.remote(ctx), Vital: vital}
-	c.Host, c.Program = hostOf(c.Conn), cmp.Or(metadata.ValueFromIncomingContext(ctx, "user-agent")...)
+	c.Host, c.Program = hostOf(c.Conn), programOf(ctx)
 	if o, remote := originOf(ctx); !remote {
 		c.Prepaid = requestAllowance
 	} else if c.Host == c.Conn { // the clients of a Unix socket have no addresses
 		c.Conn = fmt.Sprintf("%p", o.Conn)
 	}
 	if relayed.Is(ctx) {
-		conn, program := relayed.Client(ctx)
-		c.Route, c.Conn, c.Program = relayed.Key, c.Conn+" "+conn, program
+		conn, _ := relayed.Client(ctx)
+		c.Route, c.Conn = relayed.Key, c.Conn+" "+conn
 	}
 
 	ended, cancel := context.WithCancel(ctx)
@@ -41,6 +41,15 @@ func (l *limits) clientOf(ctx context.Context, vital bool) budget.Client {
 		c.User = access.From(entered).User
 	}
 	return c
+}
+
+// programOf returns the user agent of a call's client, which may be behind an agent.
+func programOf(ctx context.Context) string {
+	if relayed.Is(ctx) {
+		_, program := relayed.Client(ctx)
+		return program
+	}
+	return cmp.Or(metadata.ValueFromIncomingContext(ctx, "user-agent")...)
 }
 
 func hostOf(address string) string {
@@ -73,29 +82,33 @@ func (s *Server) HoldRequest(q *http.Request, route string) (release func(), err
 	if strings.HasPrefix(path, "/v3") { // the gateway is one route
 		route = path
 	}
+	probe := isProbe(path)
 	if strings.Contains(query, "wait=") || strings.Contains(query, "index=") {
-		route += "?"
+		route, probe = route+"?", false
 	}
 	if strings.Contains(q.Header.Get("Accept"), "event-stream") {
-		route += " stream"
+		route, probe = route+" stream", false
 	}
 	c := budget.Client{
 		User: access.From(q.Context()).User, Host: hostOf(q.RemoteAddr), Program: q.UserAgent(),
-		Route: q.Method + route, Conn: cmp.Or(path, "/"), Vital: isVital(path),
+		Route: q.Method + route, Conn: cmp.Or(path, "/"), Vital: isProbe(path) || isRenewal(path), Probe: probe,
 	}
 	tab := s.limits.others.Open(budget.NewAllowance(0), func() string { return budget.Unbounded }).For(c)
 	if tab.Take(requestCharge + len(path) + len(query)) {
 		return tab.Close, nil
 	}
 	if s.guard.metrics.refused.count(watch.ErrNoRoom) {
-		s.guard.logRefusedWatch(c.User, c.Host, watch.ErrNoRoom)
+		s.guard.logRefusedWatch(c.User, c.Host, c.Program, watch.ErrNoRoom)
+	}
+	if probe {
+		return nil, waitError{budget.ErrNoMemory}
 	}
 	return nil, waitError{watch.ErrNoRoom}
 }
 
-// isVital reports whether a request for the given path renews a lease or examines the member. A
-// refused health check would get the member restarted, which moves its overload to the others.
-func isVital(path string) bool {
+// isProbe reports whether a request for the given path examines the member. A refused health check
+// would get the member restarted, which moves its overload to the others.
+func isProbe(path string) bool {
 	switch first, _, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/"); first {
 	case "health", "livez", "readyz", "metrics", "version":
 		return true
@@ -104,6 +117,11 @@ func isVital(path string) bool {
 	case "/v1/inspect/problems", "/v1/inspect/overview", "/v1/inspect/whoami", "/v1/inspect/top":
 		return true // for doctor and its remedies
 	}
+	return false
+}
+
+// isRenewal reports whether a request for the given path renews a lease.
+func isRenewal(path string) bool {
 	return strings.HasSuffix(path, "/keepalive") || strings.HasSuffix(path, "/renew") ||
 		strings.HasPrefix(path, "/v1/session/renew/")
 }

@@ -109,3 +109,38 @@ func TestAMemberFullOfSmallProgramsServesHealthChecksAndRenewals(t *testing.T) {
 		}
 	}
 }
+
+func TestNoLongLivedRequestTakesTheMemoryOfHealthChecks(t *testing.T) {
+	s := serveWithoutMemory(t).server
+	hold := func(program, target string) error {
+		q := httptest.NewRequestWithContext(t.Context(), http.MethodGet, target, nil)
+		q.Header.Set("User-Agent", program)
+		release, err := s.HoldRequest(q, q.URL.Path)
+		if err == nil {
+			t.Cleanup(release)
+		}
+		return err
+	}
+	fill := func(target string) error {
+		for n := range 10_000 {
+			if err := hold(strconv.Itoa(n), target); err != nil {
+				return err
+			}
+		}
+		t.Fatalf("%s: no program was refused", target)
+		return nil
+	}
+	for _, target := range []string{"/v3/watch", "/v3/lease/keepalive", "/v1/inspect/overview?wait=1m"} {
+		if err := fill(target); !errors.Is(err, watch.ErrNoRoom) {
+			t.Errorf("%s: got %v, want %v", target, err, watch.ErrNoRoom)
+		}
+	}
+	for _, path := range []string{"/health", "/livez", "/readyz", "/metrics", "/version", "/v1/inspect/problems"} {
+		if err := hold("probe", path); err != nil {
+			t.Errorf("%s: %v", path, err)
+		}
+	}
+	if err := fill("/livez"); errors.Is(err, watch.ErrNoRoom) {
+		t.Errorf("a refused health check is told about watches: %v", err)
+	}
+}

@@ -63,11 +63,13 @@ func (g *guard) noteRefusedWatch(ctx context.Context, err error) {
 		ctx = entered
 	}
 	user, from := g.client(ctx)
-	g.logRefusedWatch(user, from, err)
+	g.logRefusedWatch(user, from, programOf(ctx), err)
 }
 
-func (g *guard) logRefusedWatch(user, from string, err error) {
-	g.log.Warn("refused a watch or a waiting call", "user", user, "from", from, "error", err)
+func (g *guard) logRefusedWatch(user, from, program string, err error) {
+	const maxProgram = 128 // the client chooses the length
+	g.log.Warn("refused a watch or a waiting call",
+		"user", user, "from", from, "program", program[:min(len(program), maxProgram)], "error", err)
 }
 
 // A waitError refuses a call that would wait for events. It holds the reason.

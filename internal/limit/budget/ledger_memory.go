@@ -1,6 +1,7 @@
 package budget
 
 import (
+	"errors"
 	"runtime"
 	"runtime/metrics"
 	"sync"
@@ -20,6 +21,10 @@ const (
 	collectionTime = 2 * time.Second
 )
 
+// ErrNoMemory is the reason for refusing a probe.
+var ErrNoMemory = errors.New("this member is close to its memory limit: " +
+	"look for a client that leaks watches or connections, or give the member more memory")
+
 // A Client identifies who holds a Tab. A user and an address are not enough, because a program that
 // leaks streams often shares both with its victims.
 type Client struct {
@@ -27,9 +32,12 @@ type Client struct {
 	Program    string // the user agent
 	Route      string // the kind of HTTP request, or the relay in between
 	Conn       string // the remote address or, for HTTP, the resource
-	// Vital marks streams that keep leases alive, and health checks. They are counted apart from the
-	// client's other streams, and refused later.
+	// Vital marks streams that keep leases alive, and probes. They are counted apart from the client's
+	// other streams, and refused later.
 	Vital bool
+	// Probe marks short requests that examine the process, such as health checks. They are refused
+	// last. A stream or a request that waits must never be a probe, because it would keep their reserve.
+	Probe bool
 	// Prepaid is how many of a Tab's bytes were charged with the request that caused it.
 	Prepaid int64
 }
@@ -53,7 +61,7 @@ func (c Client) groups() (conn, program, fleet Client) {
 //	over 52 MiB        programs with a small part of the total on all hosts together
 //	over 40 MiB        programs with few streams
 //	less               the same, until they have taken another 4 MiB; 8 MiB if few on all hosts,
-//	                   and 10 MiB if also vital
+//	                   10 MiB if also vital, and 12 MiB for probes
 //
 // Live memory lags a burst by one collection. The tally therefore takes from each collection only
 // the memory outside Tabs, and adds what the Tabs hold now.
@@ -122,6 +130,8 @@ func (t *tally) rankLocked(c Client, n, free int64) (reserve, spare int64) {
 	// Connections get less as memory shrinks, so that those of one program leave some for others.
 	isLightConn := t.clients[conn]+n <= max(fewestBytes, (free-64*t.unit)/64)
 	switch {
+	case c.Probe && t.clients[fleet]+n <= fewBytes:
+		return 40 * t.unit, 12 * t.unit
 	case c.Vital && t.clients[fleet]+n <= fewBytes:
 		return 40 * t.unit, 10 * t.unit
 	case t.clients[fleet]+n <= fewBytes:
@@ -149,7 +159,8 @@ func (t *tally) isRefusing() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.refreshLocked(0)
-	if t.settleRefusalLocked(); t.refusing {
+	t.settleRefusalLocked()
+	if t.refusing {
 		t.collectLocked()
 	}
 	return t.refusing

@@ -71,7 +71,8 @@ func TestAShortageLastsFromTheFirstRefusalUntilThereIsRoom(t *testing.T) {
 	} {
 		var tabs []*Tab
 		for tab, ok := open(Client{Conn: "a"}); ok; tab, ok = open(Client{Conn: "a"}) {
-			if tabs = append(tabs, tab); b.IsRefusing() {
+			tabs = append(tabs, tab)
+			if b.IsRefusing() {
 				t.Fatalf("a shortage after %d streams, although none was refused", len(tabs))
 			}
 		}

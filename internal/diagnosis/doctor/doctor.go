@@ -77,6 +77,8 @@ type Member struct {
 	// OtherCluster is set if a member of another cluster responded at this member's URL.
 	// Unrelated is then set if that cluster is known not to be a copy of this one.
 	OtherCluster, Unrelated bool
+	// RefusedForMemory is set if the member refused to report its vitals for lack of memory.
+	RefusedForMemory bool
 	// Reads says whether linearizable reads through the member succeed.
 	Reads  node.ReadState
 	Vitals *Vitals // nil if unavailable

@@ -50,9 +50,24 @@ func (e *Exam) smallest() (smallest *Member) {
 	return smallest
 }
 
+// unknownNeed is the memory to advise for a member whose limit could not be read.
+const unknownNeed = "twice its current amount"
+
+// MemoryFull returns the trouble of a member that has refused a request for lack of memory.
+func MemoryFull(member string) Trouble {
+	args := []any{"member", member, "needed", unknownNeed}
+	return Trouble{phrase.New("trouble.memory_full", args...), newRemedy("memory_full", args)}
+}
+
 // checkMemory reports each member that refuses clients for lack of memory, that nears its memory, or
 // that may not survive receiving its store from the leader.
 func (e *Exam) checkMemory(add report) {
+	for _, m := range e.Members {
+		if m.RefusedForMemory && m.Vitals == nil {
+			add("memory_full", "member", m.name(), "needed", unknownNeed)
+		}
+	}
+
 	for _, m := range e.measured() {
 		v := m.Vitals
 		used, live, kept := e.storeSizes(m)

@@ -34,6 +34,7 @@ func TestMemoryWarningsNameTheMemberAndTheCause(t *testing.T) {
 	auto, hourly := retains("abc", "auto"), retains("abc", "1h0m0s")
 	compacted := on("abc", func(m *Member) { m.Vitals.Compacted = true })
 	full := on("c", func(m *Member) { m.Vitals.MemoryFull = true })
+	refuses := on("c", func(m *Member) { m.RefusedForMemory = true })
 	const outgrown = "memory_history(143 MiB|512 MiB|2 MiB|c|768 MiB|128 MiB)"
 
 	rules{
@@ -41,6 +42,7 @@ func TestMemoryWarningsNameTheMemberAndTheCause(t *testing.T) {
 		"many clients":           {stored(128, 2, 0, uses("c", 384)), "memory_clients(512 MiB|c|768 MiB|384 MiB)"},
 		"refused clients":        {stored(128, 2, 0, uses("c", 200), full), "memory_full(c|1 GiB)"},
 		"many refused clients":   {stored(128, 2, 0, uses("c", 450), full), "memory_full(c|1 GiB)"},
+		"refused metrics":        {all(unmeasured("c"), refuses), "memory_full(c|twice its current amount)"},
 		"unknown memory":         {stored(2048, 2, 900, memory("abc", 0), uses("abc", 999)), ""},
 		"a full new cluster":     {stored(128, 136, 0, auto), "quota_live(0 B|143 MB|106|134 MB|auto)"},
 		"auto with full history": {stored(2048, 140, 16, auto), ""},

@@ -5,10 +5,12 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"io"
 	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	dto "github.com/prometheus/client_model/go"
@@ -16,9 +18,11 @@ import (
 	"github.com/prometheus/common/model"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	corewatch "github.com/musterhq/muster/core/watch"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/diagnosis/doctor"
 	"github.com/musterhq/muster/internal/identity/certmetric"
+	"github.com/musterhq/muster/internal/limit/budget"
 )
 
 // scrapeInterval is the time between the two scrapes of a member's metrics.
@@ -35,19 +39,21 @@ func generateLogWrites(ctx context.Context, leases pb.LeaseClient) {
 }
 
 // scrapeMetrics returns a member's metrics, and how far the member's clock is ahead of the local
-// clock. That offset has a resolution of one second.
-func (v *invocation) scrapeMetrics(ctx context.Context, web *http.Client, endpoint string) (metrics, time.Duration) {
+// clock. That offset has a resolution of one second. If there are no metrics, isFull says whether the
+// member refused them for lack of memory.
+func (v *invocation) scrapeMetrics(
+	ctx context.Context, web *http.Client, endpoint string,
+) (_ metrics, ahead time.Duration, isFull bool) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, endpoint+"/metrics", http.NoBody)
 	if err != nil {
-		return nil, 0
+		return nil, 0, false
 	}
 	sent := time.Now().Truncate(time.Second)
 	resp, err := web.Do(req)
 	if err != nil {
-		return nil, 0
+		return nil, 0, false
 	}
 	defer resp.Body.Close()
-	ahead := time.Duration(0)
 	if date, err := http.ParseTime(resp.Header.Get("Date")); err == nil {
 		// A correct clock may show any time between the request and its response.
 		received := time.Now().Truncate(time.Second)
@@ -57,12 +63,21 @@ func (v *invocation) scrapeMetrics(ctx context.Context, web *http.Client, endpoi
 			ahead = date.Sub(sent)
 		}
 	}
+	if resp.StatusCode == http.StatusTooManyRequests {
+		reason, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // a partial reason matches nothing
+		return nil, ahead, isMemoryRefusal(string(reason))
+	}
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	families, err := parser.TextToMetricFamilies(resp.Body)
 	if err != nil || resp.StatusCode != http.StatusOK {
-		return nil, ahead
+		return nil, ahead, false
 	}
-	return families, ahead
+	return families, ahead, false
+}
+
+// isMemoryRefusal reports whether the text of an error says that a member lacks memory.
+func isMemoryRefusal(text string) bool {
+	return strings.Contains(text, budget.ErrNoMemory.Error()) || strings.Contains(text, corewatch.ErrNoRoom.Error())
 }
 
 // fetchCertificate returns the unverified certificate that a server presents at the first of its

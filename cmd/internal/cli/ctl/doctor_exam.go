@@ -71,6 +71,7 @@ func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
 		if m.Status == nil && i >= 0 {
 			d := &detours[i]
 			m.Via, m.Status, m.Vitals, m.Ahead, m.Stalled = d.Via, d.Status, d.Vitals, d.Ahead, false
+			m.RefusedForMemory = d.RefusedForMemory
 			m.Certificates = append(m.Certificates, d.Certificates...)
 			if d.Vitals != nil { // a proxy may send a read to any member
 				urls[n] = d.Via
@@ -101,7 +102,9 @@ func (x examiner) examineEndpoint(
 	case err == nil:
 		m.Via, m.Status, m.Certificates = endpoint, st, fetchCertificates(ctx, []string{u})
 		// A proxy relays Status, but has metrics of its own.
-		if before, after, ahead := x.scrapeTwice(ctx, u); after["etcd_server_id"] != nil {
+		before, after, ahead, isFull := x.scrapeTwice(ctx, u)
+		m.RefusedForMemory = isFull
+		if after["etcd_server_id"] != nil {
 			m.Vitals, m.Ahead = computeVitals(before, after), ahead
 		}
 	case !x.g.profileEndpoints: // a profile may still list a former member
@@ -188,7 +191,8 @@ func (x examiner) examineMember(ctx context.Context, p *doctor.Member) string {
 		case st.GetHeader().GetMemberId() != p.ID:
 			p.Error, p.Elsewhere = "a different member responds at this member's client URL", st.GetHeader().GetMemberId()
 		default:
-			before, after, ahead := x.scrapeTwice(ctx, u)
+			before, after, ahead, isFull := x.scrapeTwice(ctx, u)
+			p.RefusedForMemory = isFull
 			p.Status, p.Error, p.Stalled, p.Ahead, p.Vitals = st, "", false, ahead, computeVitals(before, after)
 			return u
 		}
@@ -196,11 +200,13 @@ func (x examiner) examineMember(ctx context.Context, p *doctor.Member) string {
 	return ""
 }
 
-func (x examiner) scrapeTwice(ctx context.Context, endpoint string) (before, after metrics, ahead time.Duration) {
-	before, ahead = x.scrapeMetrics(ctx, x.web, endpoint)
+func (x examiner) scrapeTwice(
+	ctx context.Context, endpoint string,
+) (before, after metrics, ahead time.Duration, isFull bool) {
+	before, ahead, wasFull := x.scrapeMetrics(ctx, x.web, endpoint)
 	time.Sleep(scrapeInterval)
-	after, _ = x.scrapeMetrics(ctx, x.web, endpoint)
-	return before, after, ahead
+	after, _, isFull = x.scrapeMetrics(ctx, x.web, endpoint)
+	return before, after, ahead, wasFull || isFull
 }
 
 // readTimeout returns how long to wait for a read from the examined cluster. The wait is short if

@@ -49,14 +49,15 @@ type diagnosis struct {
 	gaps     []string // sentences that say what could not be checked
 	notes    []string // sentences about the scope of the checks, which do not change the summary
 	complete bool     // the services were checked against the cluster's current state
+
+	lacksMemory bool // a finding concerns a member's memory
 }
 
 func diagnose(e *doctor.Exam) diagnosis {
 	summary, troubles := e.Diagnose()
 	d := diagnosis{Findings: []finding{}, Retention: e.Retentions(), summary: summary.Text, releases: e.MixedReleases()}
 	for _, t := range troubles {
-		f := finding{Problem: t.Problem.Text, Remedy: t.Remedy.Text, Severity: problem.SeverityOf(t)}
-		d.Findings = append(d.Findings, f)
+		d.addTrouble(t)
 	}
 	isSplit := func(t doctor.Trouble) bool { return strings.HasPrefix(t.Problem.Kind, "trouble.two_clusters") }
 	if slices.ContainsFunc(troubles, isSplit) {
@@ -77,6 +78,12 @@ func diagnose(e *doctor.Exam) diagnosis {
 		d.Certificates = append(d.Certificates, m.Certificates...)
 	}
 	return d
+}
+
+func (d *diagnosis) addTrouble(t doctor.Trouble) {
+	f := finding{Problem: t.Problem.Text, Remedy: t.Remedy.Text, Severity: problem.SeverityOf(t)}
+	d.Findings = append(d.Findings, f)
+	d.lacksMemory = d.lacksMemory || strings.HasPrefix(t.Problem.Kind, "trouble.memory_")
 }
 
 // addFailure records that subject was not checked because of err, which may be nil. What the user

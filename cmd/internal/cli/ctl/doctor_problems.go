@@ -73,6 +73,9 @@ func (d *diagnosis) addProblems(list inspect.Problems, err error) {
 		d.gaps = append(d.gaps, unchecked+"the server is etcd.")
 		return
 	case err != nil:
+		if !d.lacksMemory && isMemoryRefusal(message(err)) {
+			d.addTrouble(doctor.MemoryFull("the queried member"))
+		}
 		d.gaps = append(d.gaps, unchecked+message(err))
 		return
 	}

@@ -45,6 +45,6 @@ type memberProcess struct {
 
 // processAt reads both fields from one response, because a load balancer may lead to any member.
 func (x examiner) processAt(ctx context.Context, url string) memberProcess {
-	m, _ := x.scrapeMetrics(ctx, x.web, url)
+	m, _, _ := x.scrapeMetrics(ctx, x.web, url)
 	return memberProcess{m.label("etcd_server_id", "server_id"), m.value("process_start_time_seconds")}
 }

@@ -174,7 +174,7 @@ func (v *invocation) health(ctx context.Context, client *sdk.Client, endpoint st
 		} else if errors.Is(err, sdk.ErrUnauthenticated) {
 			h.advice = []string{adviceLogin}
 		} else if errors.Is(err, sdk.ErrTooManyRequests) {
-			h.advice = []string{throttledAdvice(err)}
+			h.advice = []string{throttledAdvice(err, v.g)}
 		} else if strings.Contains(h.Error, "corrupt cluster") {
 			h.advice = []string{adviceCorrupt}
 		}

@@ -183,9 +183,12 @@ func errorText(err error) string {
 const adviceThrottled = "the member is overloaded, or is throttling this user after failed logins; check the password and retry more slowly"
 
 // throttledAdvice returns the remedy for an error that matches [sdk.ErrTooManyRequests].
-func throttledAdvice(err error) string {
+func throttledAdvice(err error, g *globals) string {
 	if e, ok := errors.AsType[*sdk.Error](err); ok && signin.IsBusy(e.Status.Err()) {
 		return "the members are busy with other logins; retry, or use a longer --command-timeout"
+	}
+	if g.user == "" && !strings.Contains(err.Error(), "login") {
+		return "the member is overloaded or short of memory; retry more slowly, and run 'muster ctl doctor'"
 	}
 	return adviceThrottled
 }
@@ -212,7 +215,7 @@ func advice(err error, g *globals) string {
 		{sdk.ErrUnauthenticated, cmp.Or(relayed.Admission(err), adviceLogin)},
 		{sdk.ErrQuotaExceeded, ""}, // the error message already includes the remedy
 		{sdk.ErrNoSpace, adviceNoSpace},
-		{sdk.ErrTooManyRequests, throttledAdvice(err)},
+		{sdk.ErrTooManyRequests, throttledAdvice(err, g)},
 		{sdk.ErrOtherCluster, "the cluster at --endpoints was restored or recreated while this command was running, so earlier locks and leases are lost"},
 		{sdk.ErrSessionLost, "the lease could not be renewed, so another client may now hold the lock; check the connection or use a longer --ttl"},
 	} {

@@ -61,7 +61,7 @@ func (v *invocation) runningMembers(ctx context.Context, members []*pb.Member) [
 	started = withoutFrozen(ctx, web, started)
 	scrapes := make([]metrics, len(v.g.endpoints))
 	inParallel(v.g.endpoints, func(i int, endpoint string) {
-		scrapes[i], _ = v.scrapeMetrics(ctx, web, withScheme(endpoint, security != nil))
+		scrapes[i], _, _ = v.scrapeMetrics(ctx, web, withScheme(endpoint, security != nil))
 	})
 	var seen []uint64
 	for _, m := range scrapes {

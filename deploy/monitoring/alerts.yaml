@@ -74,6 +74,7 @@ groups:
         # A store above its capacity may still run, but not survive a snapshot from the leader.
         expr: >
           muster_server_memory_used_bytes / muster_server_memory_limit_bytes > 0.75
+          or muster_server_memory_full == 1
           or (
             etcd_mvcc_db_total_size_in_use_in_bytes
               - (muster_mvcc_history_bytes and ignoring (retention) muster_server_auto_compaction{retention="auto"})
@@ -83,7 +84,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} may run out of memory"
-          description: "The member may be killed, and fail to start again. Run muster ctl doctor to see the cause."
+          description: "The member refuses clients, or may be killed and fail to start again. Run muster ctl doctor to see the cause."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#mustermemorylow
       - alert: MusterHistoryUncompacted
         # The last condition spares a store that a client compacts, as Kubernetes' API server does.

@@ -265,6 +265,8 @@ tests:
     input_series:
       - {series: 'muster_server_memory_used_bytes{job="muster",instance="clients"}', values: 80x40}
       - {series: 'muster_server_memory_limit_bytes{job="muster",instance="clients"}', values: 100x40}
+      - {series: 'muster_server_memory_full{job="muster",instance="refusing"}', values: 1x40}
+      - {series: 'muster_server_memory_full{job="muster",instance="full"}', values: 0x40}
       - {series: 'muster_server_memory_used_bytes{job="muster",instance="full"}', values: 70x40}
       - {series: 'muster_server_memory_limit_bytes{job="muster",instance="full"}', values: 100x40}
       - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="muster",instance="full"}', values: 34x40}
@@ -286,6 +288,7 @@ tests:
         eval_time: 30m
         exp_samples:
           - {labels: '{alertname="MusterMemoryLow",instance="clients"}', value: 1}
+          - {labels: '{alertname="MusterMemoryLow",instance="refusing"}', value: 1}
           - {labels: '{alertname="MusterMemoryLow",instance="live"}', value: 1}
           - {labels: '{alertname="MusterMemoryLow",instance="hourly"}', value: 1}
   - name: MusterHistoryUncompacted uses the smaller limit, and ignores stores that are compacted

@@ -61,7 +61,7 @@ func (m *Machine) execute(c *Encoded, index, term uint64, want bool) ([]byte, er
 	body := c.body()
 	if m.alarms.has(pb.AlarmType_CORRUPT) {
 		switch c.Kind {
-		case Put, DeleteRange, Txn, Compact, LeaseGrant, LeaseRevoke:
+		case Put, DeleteRange, Txn, Compact, LeaseGrant, LeaseRevoke, Append:
 			return nil, ErrCorrupt
 		}
 	}
@@ -75,6 +75,8 @@ func (m *Machine) execute(c *Encoded, index, term uint64, want bool) ([]byte, er
 		return m.applyDelete(body, want)
 	case Txn:
 		return m.applyTxn(c, want)
+	case Append:
+		return m.applyAppend(c, want)
 	case Compact:
 		return m.applyCompact(body, want)
 	case LeaseGrant:
@@ -185,6 +187,11 @@ func (m *Machine) applyTxn(c *Encoded, want bool) ([]byte, error) {
 	if err := r.check(int(m.settings.MaxTxnOps)); err != nil {
 		return nil, err
 	}
+	return m.runTxn(r, c, want)
+}
+
+// runTxn executes a valid and authorized txn, if the quotas and the state allow it.
+func (m *Machine) runTxn(r *txnRequest, c *Encoded, want bool) ([]byte, error) {
 	if len(m.quotas.list) > 0 {
 		if err := m.checkTxnQuota(r); err != nil {
 			return nil, err

@@ -220,7 +220,8 @@ func (m *Machine) authorize(c *Encoded) error {
 	case Compact, AuthChange, SetQuota, RemoveQuota:
 		return m.auth.CheckAdmin(c.Decode().User)
 	}
-	// The other commands access no keys. They are internal, or authorized by core/api/v3rpc.
+	// Append is authorized once its keys are known. The other commands access no keys. They are
+	// internal, or authorized by core/api/v3rpc.
 	return nil
 }
 
@@ -231,44 +232,50 @@ func (m *Machine) get(key []byte) (mvcc.Record, bool) {
 	return tx.Get(key)
 }
 
-func (m *Machine) authorizeKeys(c *Encoded) error {
+// permit returns the current permissions of a command's user.
+func (m *Machine) permit(c *Encoded) (Permit, error) {
 	cmd := c.Decode()
-	access, err := accessAt(m.level, m.auth, cmd.User, cmd.AuthRevision)
-	if err != nil || access.All() {
+	a, err := accessAt(m.level, m.auth, cmd.User, cmd.AuthRevision)
+	return Permit{access: a, users: m.auth, leases: m.leases, state: machineReader{m}, user: cmd.User, level: m.level}, err
+}
+
+func (m *Machine) authorizeKeys(c *Encoded) error {
+	p, err := m.permit(c)
+	if err != nil || p.access.All() {
 		return err
 	}
-	p := Permit{access: access, users: m.auth, leases: m.leases, state: machineReader{m}, user: cmd.User, level: m.level}
-	if h := access.Host(); h != nil && c.Kind != LeaseGrant && c.Kind != LeaseRevoke {
-		return m.authorizeHost(p, h, c.Kind, cmd.Body)
+	body := c.body()
+	if h := p.access.Host(); h != nil && c.Kind != LeaseGrant && c.Kind != LeaseRevoke {
+		return m.authorizeHost(p, h, c.Kind, body)
 	}
 	switch c.Kind {
 	case Put:
 		var r putRequest
-		if err := r.parse(cmd.Body); err != nil {
+		if err := r.parse(body); err != nil {
 			return err
 		}
 		return p.checkPut(&r)
 	case DeleteRange:
 		var r deleteRequest
-		if err := r.parse(cmd.Body); err != nil {
+		if err := r.parse(body); err != nil {
 			return err
 		}
 		return p.checkDelete(&r)
 	case Txn:
 		m.txn.reset()
-		if err := m.txn.parse(cmd.Body, 0); err != nil {
+		if err := m.txn.parse(body, 0); err != nil {
 			return err
 		}
 		return p.checkTxn(&m.txn)
 	case LeaseRevoke:
 		var id int64
-		if err := parseInts(cmd.Body, &id); err != nil {
+		if err := parseInts(body, &id); err != nil {
 			return err
 		}
 		return p.WriteLease(id)
 	case LeaseGrant:
 		var ttl, id int64
-		if err := parseInts(cmd.Body, &ttl, &id); err != nil {
+		if err := parseInts(body, &ttl, &id); err != nil {
 			return err
 		}
 		return p.checkGrant(id)

@@ -38,6 +38,7 @@ const (
 	SetQuota         Kind = 22 // body: PrefixQuota.Encode
 	RemoveQuota      Kind = 23 // body: PrefixQuota.Encode; only the prefix is used
 	Enrollment       Kind = 24 // body: auth.Change.Encode
+	Append           Kind = 25 // body: musterpb.AppendRequest
 )
 
 // A Command is one request to change the state, as stored in the log. Its encoding is

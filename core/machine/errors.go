@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/internal/base/pbwire"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/protocol/sequence"
 )
 
 // Errors for rejected commands. A rejected command changes nothing, except that ErrNoSpace raises
@@ -60,7 +61,7 @@ func errorCode(err error) uint64 {
 		38: auth.ErrInvalidManagement, 39: auth.ErrRootUserNotExist, 40: auth.ErrRootRoleNotExist,
 		41: auth.ErrNotEnabled, 42: auth.ErrFailed, 43: auth.ErrMalformed,
 		44: ErrQuotaExceeded, 45: ErrQuotaInvalid, 46: ErrQuotaNotFound, 47: auth.ErrIdentity,
-		49: auth.ErrRoleRefused,
+		49: auth.ErrRoleRefused, 50: sequence.ErrUnrelated,
 	} {
 		if known != nil && errors.Is(err, known) {
 			return uint64(code)

@@ -22,7 +22,7 @@ const (
 	Floor Level = 5
 	// Latest is the highest level that this release supports. Level 5 is frozen, because release
 	// 0.6.0 has it: any change to what the state machine does with a command needs level 6.
-	Latest Level = 5
+	Latest Level = 6
 )
 
 // EtcdVersion returns the etcd cluster version that a cluster at this level reports to clients.
@@ -60,6 +60,7 @@ var kinds = [...]struct {
 	SetQuota:     {"SetQuota", PrefixQuotaSince, true},
 	RemoveQuota:  {"RemoveQuota", PrefixQuotaSince, true},
 	Enrollment:   {"Enrollment", EnrollmentSince, true},
+	Append:       {"Append", AppendSince, true},
 }
 
 // Client reports whether a client request can result in a command of this kind. Followers may

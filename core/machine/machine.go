@@ -81,9 +81,10 @@ type Machine struct {
 	checks      []Checked // the most recent hash checks
 
 	// Reused for each command to avoid allocations.
-	tx     writeTx
-	txn    txnRequest
-	txnRun txnRun
+	tx        writeTx
+	txn       txnRequest
+	txnRun    txnRun
+	appendRun appendRun
 
 	// Output that the caller has not taken yet.
 	events       []mvcc.Event

@@ -1,7 +1,7 @@
 // Package spec, which may change in any release, is the executable specification of keys,
-// transactions, leases, prefix quotas and watches. It is deliberately naive, so that it is easy to
-// verify by reading: it uses maps and slices, and replays the whole history to read an old
-// revision.
+// transactions, sequences, leases, prefix quotas and watches. It is deliberately naive, so that it
+// is easy to verify by reading: it uses maps and slices, and replays the whole history to read an
+// old revision.
 //
 // core/simtest replays the committed log on it and compares every reply, and core/machine's
 // randomized tests compare it with the real machine. Apply, Clone, Equal and Hash also make it a

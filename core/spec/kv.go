@@ -12,8 +12,9 @@ import (
 
 // A change collects the writes of one request, which share one new revision.
 type change struct {
-	s     *State
-	wrote bool
+	s       *State
+	wrote   bool
+	fencing bool // it writes the fence of a sequence, which may exceed a quota
 }
 
 // rev returns the revision to report in a reply. It is the new revision if the request has already

@@ -104,9 +104,13 @@ func (s *State) checkQuotas(write func(*change)) error {
 	after := *s
 	// Only the keys need a copy. Appending to after.past does not change the length of s.past.
 	after.keys = maps.Clone(s.keys)
-	write(&change{s: &after})
+	c := change{s: &after}
+	write(&c)
 	for prefix, q := range s.quotas {
 		oldUse, newUse, quarters := s.Use(prefix), after.Use(prefix), s.marginQuarters(&after, prefix)
+		if c.fencing {
+			quarters = 3
+		}
 		for i, minMargin := range (Amount{1 << 20, 4096}) {
 			ceiling := q.Limit[i]
 			if quarters > 0 {

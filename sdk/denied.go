@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 // maxNamedRanges limits how many keys and ranges an error message lists.
@@ -54,6 +56,10 @@ func appendAccesses(list []string, request any) []string {
 		add("writing", r.GetKey(), nil)
 	case *pb.DeleteRangeRequest:
 		add("writing", r.GetKey(), r.GetRangeEnd())
+	case *musterpb.AppendRequest, *musterpb.ResolveRequest:
+		if prefix := r.(interface{ GetPrefix() []byte }).GetPrefix(); len(prefix) > 0 {
+			add("reading and writing", prefix, prefixEnd(prefix))
+		}
 	case *pb.TxnRequest:
 		for _, op := range slices.Concat(r.GetSuccess(), r.GetFailure()) {
 			switch o := op.GetRequest().(type) {

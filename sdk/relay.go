@@ -17,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/identity/historyid"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 // Relay returns a connection for proxies, which forward the calls of other programs. Like
@@ -90,6 +91,9 @@ func (r relay) NewStream(ctx context.Context, desc *grpc.StreamDesc, method stri
 		opened = &relayedStream{ClientStream: s, call: call, viaLeader: provesLeader(ctx, method)}
 		return final, nil
 	})
+	if err != nil && method == musterpb.Sequence_Append_FullMethodName {
+		err = markUnsent(err)
+	}
 	return opened, err
 }
 

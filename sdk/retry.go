@@ -114,7 +114,7 @@ func (f *failover) canReopen(ctx context.Context, err error) bool {
 	return false
 }
 
-// isRead reports whether the call has no side effects and can safely be executed twice.
+// isRead reports whether the call can safely be executed twice. Only Resolve has a side effect, its fence.
 func isRead(method string, args any) bool {
 	switch method {
 	case pb.KV_Range_FullMethodName,
@@ -124,7 +124,8 @@ func isRead(method string, args any) bool {
 		pb.Auth_AuthStatus_FullMethodName, pb.Auth_Authenticate_FullMethodName,
 		pb.Auth_UserGet_FullMethodName, pb.Auth_UserList_FullMethodName,
 		pb.Auth_RoleGet_FullMethodName, pb.Auth_RoleList_FullMethodName,
-		musterpb.Quota_QuotaList_FullMethodName, "/grpc.health.v1.Health/Check":
+		musterpb.Quota_QuotaList_FullMethodName, musterpb.Sequence_Resolve_FullMethodName,
+		"/grpc.health.v1.Health/Check":
 		return true
 	case pb.KV_Txn_FullMethodName:
 		t, ok := args.(*pb.TxnRequest)
@@ -183,6 +184,7 @@ func needsLeader(method string, args any) bool {
 	}
 	switch method {
 	case musterpb.Queue_Dispatch_FullMethodName, musterpb.Publisher_Publish_FullMethodName,
+		musterpb.Sequence_Append_FullMethodName, musterpb.Sequence_Resolve_FullMethodName,
 		musterpb.Registry_Follow_FullMethodName,
 		musterpb.Quota_QuotaSet_FullMethodName, musterpb.Quota_QuotaRemove_FullMethodName, musterpb.Quota_QuotaList_FullMethodName:
 		return true

@@ -145,6 +145,9 @@ func Methods() []Method {
 		{auth, "RoleGrantPermission", Admin, Unary, false},
 		{auth, "RoleRevokePermission", Admin, Unary, false},
 
+		entry(musterpb.Sequence_Append_FullMethodName, Keys, BidiStream, false),
+		entry(musterpb.Sequence_Resolve_FullMethodName, Keys, Unary, false),
+
 		entry(musterpb.Quota_QuotaSet_FullMethodName, Admin, Unary, false),
 		entry(musterpb.Quota_QuotaRemove_FullMethodName, Admin, Unary, false),
 		entry(musterpb.Quota_QuotaList_FullMethodName, User, Unary, false),

@@ -28,6 +28,7 @@ import (
 	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/base/logbudget"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 // authFixture is a server with the users root, alice (who may read and write a/…) and bob (who has
@@ -161,6 +162,9 @@ func accessRows() map[string]struct {
 		"Auth/RoleGrantPermission":  {"-xxo", &pb.AuthRoleGrantPermissionRequest{Name: "none", Perm: &authpb.Permission{Key: z}}},
 		"Auth/RoleRevokePermission": {"-xxo", &pb.AuthRoleRevokePermissionRequest{Role: "none", Key: z}},
 
+		"Sequence/Append":  {"-xoo", &musterpb.AppendRequest{Prefix: a, Values: [][]byte{z}}},
+		"Sequence/Resolve": {"-xoo", &musterpb.ResolveRequest{Prefix: a, Count: 1, Digest: make([]byte, 32)}},
+
 		"Quota/QuotaSet":    {"-xxo", &emptypb.Empty{}},
 		"Quota/QuotaRemove": {"-xxo", &emptypb.Empty{}},
 		"Quota/QuotaList":   {"-ooo", &emptypb.Empty{}},
@@ -222,7 +226,7 @@ func (a *authFixture) outcome(ctx context.Context, full string, req proto.Messag
 
 // The test fails if a served method has no entry in accessRows, so that every new method gets one.
 func TestEveryCallEnforcesItsAccessRule(t *testing.T) {
-	a := newAuthFixture(t)
+	a := newSequenceFixture(t)
 	rows := accessRows()
 	var calls []string
 	for service, info := range a.server.grpc.GetServiceInfo() {

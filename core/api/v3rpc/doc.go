@@ -20,6 +20,8 @@
 // is the only way to create such a handler. All other messages use ordinary protobuf. Counters are
 // resolved once per method, and small calls create no timers.
 //
+// An append (sequence.go) is a request on a stream, but is admitted, limited and counted like a Txn.
+//
 // Tracing (traces.go) wraps the handlers, and costs nothing when it is disabled.
 //
 // # Limits

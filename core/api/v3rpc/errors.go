@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/node"
+	"github.com/musterhq/muster/internal/protocol/sequence"
 )
 
 // A translation maps an internal error to the error that etcd's clients expect. Clients match on
@@ -109,6 +110,7 @@ var detailedErrors = [...]struct {
 	{machine.ErrQuotaInvalid, codes.InvalidArgument, "muster: "},
 	{machine.ErrQuotaNotFound, codes.NotFound, "muster: "},
 	{machine.ErrHostRule, codes.PermissionDenied, "etcdserver: "},
+	{sequence.ErrUnrelated, codes.FailedPrecondition, "muster: "},
 	{machine.ErrLevelHeld, codes.FailedPrecondition, "muster: "},
 	{auth.ErrRoleRefused, codes.FailedPrecondition, "muster: "},
 	{auth.ErrIdentity, codes.FailedPrecondition, "muster: "},

@@ -43,7 +43,8 @@ type fakeNode struct {
 	users    *authn.Users
 	renewing func(id int64) // called before a renewal returns
 
-	late atomic.Pointer[func()] // runs once, before the next proposal or barrier
+	late     atomic.Pointer[func()] // runs once, before the next proposal or barrier
+	proposed atomic.Pointer[func()] // runs once, after the next proposal
 }
 
 func (n *fakeNode) applyLate() {
@@ -85,6 +86,9 @@ func (n *fakeNode) Propose(_ context.Context, kind machine.Kind, body []byte, us
 		return machine.Result{}, *err
 	}
 	n.applyLate()
+	if f := n.proposed.Swap(nil); f != nil {
+		defer (*f)()
+	}
 	cmd := machine.Command{Kind: kind, Member: fakeID, User: user, AuthRevision: authRevision, Body: body}
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -127,7 +127,8 @@ func (g *guard) checkLeader(ctx context.Context, m *method) (requireLeader bool,
 func servedLocally(full string) bool {
 	switch full {
 	case pb.KV_Range_FullMethodName, pb.KV_RangeStream_FullMethodName, pb.KV_Txn_FullMethodName, pb.Watch_Watch_FullMethodName,
-		pb.Lease_LeaseLeases_FullMethodName, pb.Maintenance_Hash_FullMethodName, pb.Maintenance_HashKV_FullMethodName:
+		pb.Lease_LeaseLeases_FullMethodName, pb.Maintenance_Hash_FullMethodName, pb.Maintenance_HashKV_FullMethodName,
+		musterpb.Sequence_Append_FullMethodName:
 		return true
 	}
 	return false
@@ -169,12 +170,17 @@ func (g *guard) hot(full string, serve hotHandler) (grpc.MethodHandler, error) {
 
 func (g *guard) finish(ctx context.Context, m *method, start time.Time, err error) {
 	took := time.Since(start)
+	m.done(err, took)
+	g.noteOutcome(ctx, m, start, took, err)
+}
+
+// noteOutcome counts the reply to a request, and records the request if it was refused or slow.
+func (g *guard) noteOutcome(ctx context.Context, m *method, start time.Time, took time.Duration, err error) {
 	if err == nil {
 		m.sent.Inc()
 	} else {
 		g.noteRefusal(ctx, m, err)
 	}
-	m.done(err, took)
 	if took > g.warnAfter && g.warnAfter > 0 {
 		g.metrics.slow.Inc()
 		if g.logged.Allow() {

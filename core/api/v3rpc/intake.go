@@ -29,9 +29,7 @@ const (
 // the data for as long as the client takes to finish.
 func receive(ctx context.Context, decode func(any) error, r any) error {
 	o, _ := originOf(ctx)
-	if o.refusals != nil && o.refusals.active.Load() {
-		o.refusals.noteUser(access.From(ctx).User, time.Now())
-	}
+	o.noteUser(ctx)
 	if turns := o.intake; turns != nil {
 		if !turns.TryAcquire(1) {
 			if err := o.waitForIntake(ctx); err != nil {
@@ -41,6 +39,13 @@ func receive(ctx context.Context, decode func(any) error, r any) error {
 		defer turns.Release(1)
 	}
 	return decode(r)
+}
+
+// noteUser records who uses the connection, once a write on it has been refused.
+func (o origin) noteUser(ctx context.Context) {
+	if o.refusals != nil && o.refusals.active.Load() {
+		o.refusals.noteUser(access.From(ctx).User, time.Now())
+	}
 }
 
 // waitForIntake waits until the connection has a free slot to read a request.

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/reqstats"
 	"github.com/musterhq/muster/core/watch"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 // Load returns the load that clients cause per second, including their currently open watches. It
@@ -99,6 +100,10 @@ func requestCost(request any) (key []byte, c reqstats.Counts) {
 		if !machine.ReadOnly(&r.TxnRequest) {
 			c.Writes = 1
 		}
+	case *appendRequest:
+		key, c.Writes, c.BytesIn = r.prefix, float64(min(r.values, 1)), float64(len(r.body))
+	case *musterpb.ResolveRequest:
+		key, c.Writes = r.Prefix, 1
 	case *pb.DeleteRangeRequest:
 		key, c.Writes = r.Key, 1
 	case *pb.LeaseGrantRequest, *pb.LeaseRevokeRequest:

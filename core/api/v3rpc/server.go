@@ -294,6 +294,7 @@ func (s *Server) register(cfg Config, g *guard) error {
 	}
 	pb.RegisterAuthServer(into, s.logins)
 	musterpb.RegisterQuotaServer(into, quotaServer{base, cfg.CompactsOnDemand})
+	(&sequenceServer{member: base, limits: s.limits}).register(into)
 	musterpb.RegisterBackupServer(into, &backupServer{member: base, limits: s.limits, readLog: cfg.ReadLog, log: cfg.Logger})
 	healthpb.RegisterHealthServer(into, s.health)
 	for _, add := range cfg.Services {

@@ -46,6 +46,7 @@ func TestMethodsHaveTheReleasedNames(t *testing.T) {
 		"musterpb.Backup":    {Backup_ServiceDesc, []string{"Log", "Base"}},
 		"musterpb.Queue":     {Queue_ServiceDesc, []string{"Dispatch"}},
 		"musterpb.Publisher": {Publisher_ServiceDesc, []string{"Publish"}},
+		"musterpb.Sequence":  {Sequence_ServiceDesc, []string{"Append", "Resolve"}},
 		"musterpb.Registry":  {Registry_ServiceDesc, []string{"Follow"}},
 		"musterpb.Presence":  {Presence_ServiceDesc, []string{"Hold"}},
 		"musterpb.Enrollment": {Enrollment_ServiceDesc, []string{

@@ -27,6 +27,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/protocol/presence"
 	"github.com/musterhq/muster/recipes/rpc/v3electionpb"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
@@ -223,8 +224,16 @@ func (x *hostMatrix) checkGRPC(t *testing.T, calls []forbiddenCall) {
 			t.Errorf("%s within the host's role: %v", method, err)
 		}
 	}
-	// Only members serve this method, and only over gRPC.
-	calls = append(slices.Clip(calls), forbiddenCall{method: "musterpb.Presence/Hold", request: presence.Hello{Lease: x.othersLease}.Message()})
+	// These methods are served only over gRPC.
+	const appendMethod, resolveMethod = "musterpb.Sequence/Append", "musterpb.Sequence/Resolve"
+	others, values := []byte(othersService+"/web-1-"), [][]byte{[]byte(`{"node":"web"}`)}
+	leased := &musterpb.AppendRequest{Prefix: []byte("/app/s/"), Values: values, Lease: x.othersLease}
+	calls = append(slices.Clip(calls), []forbiddenCall{
+		{method: "musterpb.Presence/Hold", request: presence.Hello{Lease: x.othersLease}.Message()},
+		{method: appendMethod, request: &musterpb.AppendRequest{Prefix: others, Values: values}},
+		{method: appendMethod, request: leased},
+		{method: resolveMethod, request: &musterpb.ResolveRequest{Prefix: others, Count: 1, Digest: make([]byte, 32)}},
+	}...)
 	for _, call := range calls {
 		requireDenied(t, x.self, call.method, call.request)
 	}

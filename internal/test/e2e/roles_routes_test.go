@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/protocol/presence"
 	"github.com/musterhq/muster/recipes/rpc/v3electionpb"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
@@ -61,6 +62,8 @@ func refusedMethods() map[string]proto.Message {
 		"Campaign": &v3electionpb.CampaignRequest{Name: key}, "Proclaim": &v3electionpb.ProclaimRequest{Leader: leader},
 		"Leader": &v3electionpb.LeaderRequest{Name: key}, "Observe": &v3electionpb.LeaderRequest{Name: key},
 		"Resign": &v3electionpb.ResignRequest{Leader: leader}, "Dispatch": wrapperspb.Bytes([]byte(secretKey + "/")),
+		"Append":  &musterpb.AppendRequest{Prefix: []byte(secretKey + "/"), Values: [][]byte{key}},
+		"Resolve": &musterpb.ResolveRequest{Prefix: []byte(secretKey + "/"), Count: 1, Digest: make([]byte, 32)},
 		"Publish": publisherGreeting(secretKey + "/"),
 	}
 }

@@ -27,6 +27,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/internal/protocol/follow"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/registry"
 )
 
@@ -75,6 +76,7 @@ func largeCalls() []largeCall {
 		{method: "etcdserverpb.Watch/Watch", variant: "100 watchers", request: watch("/light", 0), repeat: 99},
 		{method: "etcdserverpb.Lease/LeaseTimeToLive", request: &pb.LeaseTimeToLiveRequest{ID: 1, Keys: true}},
 		{method: "etcdserverpb.Lease/LeaseKeepAlive", request: &pb.LeaseKeepAliveRequest{ID: 2}, repeat: 2000},
+		{method: "musterpb.Sequence/Append", request: &musterpb.AppendRequest{Prefix: []byte("/s/")}, repeat: 2000},
 		{method: "etcdserverpb.Auth/RoleGet", request: &pb.AuthRoleGetRequest{Role: "heavy"}},
 		{method: "etcdserverpb.Maintenance/Snapshot", request: &pb.SnapshotRequest{}, root: true},
 		{method: "musterpb.Backup/Base", request: new(emptypb.Empty), root: true},
@@ -305,6 +307,7 @@ func (u grpcUser) crowds(t *testing.T, addr string) []stalledRoute {
 		{name: "many watch streams", stall: many(open(conn, "etcdserverpb.Watch/Watch", 1, watch))},
 		{name: "many watchers", stall: open(conn, "etcdserverpb.Watch/Watch", watchers, watch)},
 		{name: "many idle keep-alive streams", stall: many(open(conn, "etcdserverpb.Lease/LeaseKeepAlive", 0, nil))},
+		{name: "many idle append streams", stall: many(open(conn, "musterpb.Sequence/Append", 0, nil))},
 		{name: "many calls without a request", stall: many(open(conn, "etcdserverpb.KV/Range", 0, nil))},
 		{name: "many lock waiters", stall: many(open(conn, "v3lockpb.Lock/Lock", 1, func() proto.Message { return namedRequest("/lock", 0, nil) }))},
 	}

@@ -9,8 +9,8 @@
 //     feed has reached the same revision (feed.go, watch.go).
 //   - The first renewal of a keep-alive stream is sent on its own upstream stream. Later renewals
 //     share one stream per user (keepalive.go).
-//   - Each dispatch stream of a busy queue or topic is relayed on its own upstream stream
-//     (queue.go). So is each presence stream of a program or registrar (presence.go).
+//   - Each dispatch stream of a busy queue is relayed on its own upstream stream (queue.go). So is
+//     each stream of appends (sequence.go), and each presence stream (presence.go).
 //   - Serializable reads under the configured prefixes are served from a local cache (copy.go,
 //     read.go), using the permissions that the cluster last confirmed (package authcache).
 //   - Requests for /v1/inspect are forwarded over HTTP by package inspectproxy.

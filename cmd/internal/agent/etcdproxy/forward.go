@@ -54,9 +54,11 @@ func (p *Proxy) handle(_ any, s grpc.ServerStream) error {
 		return c.translateError(p.dispatch(s.Context(), s, c))
 	}
 	err := p.dispatchInHistory(s, c)
-	if c.call.unary && method != pb.KV_Range_FullMethodName &&
-		c.needsLeader && errors.Is(err, errNoResponse) {
-		// The call failed during the check of the history ID, so the request was not executed.
+	mayWrite := c.call.unary && method != pb.KV_Range_FullMethodName ||
+		method == musterpb.Sequence_Append_FullMethodName
+	if mayWrite && c.needsLeader && errors.Is(err, errNoResponse) {
+		// The call failed during the check of the history ID, or its stream could not be opened. The
+		// request was therefore not executed.
 		return rpctypes.ErrGRPCNoLeader
 	}
 	return c.translateError(err)
@@ -72,6 +74,8 @@ func (p *Proxy) dispatch(ctx context.Context, s grpc.ServerStream, c caller) err
 		return p.serveKeepAlive(ctx, s, c)
 	case musterpb.Queue_Dispatch_FullMethodName, musterpb.Publisher_Publish_FullMethodName:
 		return p.relayDispatch(ctx, s, c, method)
+	case musterpb.Sequence_Append_FullMethodName:
+		return p.relayAppends(ctx, s, c)
 	case musterpb.Presence_Hold_FullMethodName:
 		return p.relayPresence(ctx, s, c)
 	case pb.KV_Range_FullMethodName:

@@ -1,0 +1,234 @@
+package v3rpc
+
+import (
+	"context"
+	"crypto/sha256"
+	"io"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
+	"github.com/musterhq/muster/internal/protocol/sequence"
+	"github.com/musterhq/muster/internal/testutil/must"
+)
+
+// newSequenceFixture returns an authFixture whose cluster has sequences.
+func newSequenceFixture(t *testing.T) *authFixture {
+	a := newAuthFixture(t)
+	must.Get(a.node.Propose(t.Context(), machine.RaiseLevel, machine.EncodeRaiseLevel(machine.AppendSince), "", 0))
+	return a
+}
+
+// An appender appends to the sequence a/s/ over one stream.
+type appender struct {
+	musterpb.Sequence_AppendClient
+	since *musterpb.SequencePosition
+}
+
+func (a *authFixture) appender(ctx context.Context) *appender {
+	s := &appender{Sequence_AppendClient: must.Get(musterpb.NewSequenceClient(a.conn).Append(ctx))}
+	a.expect("asking for the position", s.append(), nil)
+	return s
+}
+
+func (s *appender) request(values ...[]byte) *musterpb.AppendRequest {
+	return &musterpb.AppendRequest{Prefix: []byte("a/s/"), Values: values, Nonce: 7, Since: s.since}
+}
+
+func (s *appender) append(values ...[]byte) error { return s.do(s.request(values...)) }
+
+func (s *appender) do(r *musterpb.AppendRequest) error {
+	_ = s.Send(r) // Recv reports a failure
+	return s.receive()
+}
+
+func (s *appender) receive() error {
+	reply, err := s.Recv()
+	if err == nil {
+		s.since = reply.Position
+	}
+	return err
+}
+
+// holdProposal makes the next proposal wait until release is called.
+func (a *authFixture) holdProposal() (release func()) {
+	held := make(chan struct{})
+	a.node.late.Store(new(func() { <-held }))
+	return func() { close(held) }
+}
+
+func TestAnAppendIsOneEntryAndAPositionIsNone(t *testing.T) {
+	a := newSequenceFixture(t)
+	before := a.node.View().Index
+	s := a.appender(t.Context())
+	a.expect("appending", s.append(nil, nil), nil)
+	a.expect("appending again", s.append(nil), nil)
+	if entries := a.node.View().Index - before; s.since.Last != 3 || entries != 2 {
+		t.Errorf("got the position %v after %d entries, want the number 3 after 2", s.since, entries)
+	}
+
+	a.expect("closing", s.CloseSend(), nil)
+	a.expect("the end", s.receive(), io.EOF)
+}
+
+func TestSequencesAreUnimplementedBelowTheirLevel(t *testing.T) {
+	a := newAuthFixture(t)
+	client := musterpb.NewSequenceClient(a.conn)
+	s := &appender{Sequence_AppendClient: must.Get(client.Append(t.Context()))}
+	a.expect("appending", s.append(nil), errNoSequences)
+	_, err := client.Resolve(t.Context(), &musterpb.ResolveRequest{Prefix: []byte("a/s/")})
+	a.expect("resolving", err, errNoSequences)
+}
+
+func TestInvalidAppendsAreNotProposed(t *testing.T) {
+	a := newSequenceFixture(t)
+	limits, unknown := a.node.View().Settings, []byte("\x78\x01")
+	type request = *musterpb.AppendRequest
+	for name, change := range map[string]func(request){
+		"fence":           func(r request) { r.Fence = true },
+		"unknown field":   func(r request) { r.ProtoReflect().SetUnknown(unknown) },
+		"nested field":    func(r request) { r.Since.ProtoReflect().SetUnknown(unknown) },
+		"too many values": func(r request) { r.Values = make([][]byte, sequence.MaxValues+1) },
+		"large value":     func(r request) { r.Values[0] = make([]byte, limits.MaxRequestBytes) },
+		"large keys":      func(r request) { r.Prefix, r.Values = make([]byte, 64<<10), make([][]byte, 100) },
+	} {
+		s, before := a.appender(t.Context()), a.node.View().Index
+		r := s.request(nil)
+		change(r)
+		if err := s.do(r); status.Code(err) != codes.InvalidArgument || a.node.View().Index != before {
+			t.Errorf("%s: got %v after %d entries", name, err, a.node.View().Index-before)
+		}
+	}
+}
+
+func TestResolveFindsOrFencesARequest(t *testing.T) {
+	a := newSequenceFixture(t)
+	s, digest := a.appender(t.Context()), sha256.Sum256([]byte("v"))
+	resolve := func(r *musterpb.AppendRequest) *musterpb.ResolveResponse {
+		return mustCall(t, musterpb.NewSequenceClient(a.conn).Resolve, t.Context(),
+			&musterpb.ResolveRequest{Prefix: r.Prefix, Nonce: r.Nonce, Since: r.Since, Count: 1, Digest: digest[:]})
+	}
+	executed := s.request([]byte("v"))
+	a.expect("appending", s.do(executed), nil)
+	late := s.request([]byte("v"))
+
+	if got := resolve(executed); got.Outcome != musterpb.ResolveResponse_APPENDED || got.Last != 1 {
+		t.Errorf("the executed request: %v", got)
+	}
+	if got := resolve(late); got.Outcome != musterpb.ResolveResponse_NOT_APPENDED {
+		t.Errorf("the late request: %v", got)
+	}
+	if err := s.do(late); err != nil || s.since.Last != 1 {
+		t.Errorf("the fenced request: %v at %v", err, s.since)
+	}
+}
+
+func TestEachAppendIsAuthorizedLikeATxn(t *testing.T) {
+	for name, changes := range map[string]authChanges{
+		"another user is deleted": {deleteBob},
+		"the role is revoked":     {revokeApp},
+		"the password changes":    {newPassword},
+		"the user is recreated":   {deleteAlice, addAlice, grantApp},
+		"authentication ends":     {usersOff},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a := newSequenceFixture(t)
+			a.enable()
+			ctx := a.as("alice")
+			s := a.appender(ctx)
+			a.expect("before", s.append(nil), nil)
+
+			a.apply(changes...)
+			put := &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("a/k")}}
+			_, want := a.kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: put}}})
+			a.expect("after", s.append(nil), want)
+		})
+	}
+}
+
+func TestAnExecutedAppendIsAnsweredAfterItsUserIsDeleted(t *testing.T) {
+	a := newSequenceFixture(t)
+	a.enable()
+	s := a.appender(a.as("alice"))
+	a.node.proposed.Store(new(func() { a.apply(deleteAlice) }))
+	a.expect("the executed request", s.append(nil), nil)
+	a.expect("the next one", s.append(nil), rpctypes.ErrGRPCInvalidAuthToken)
+}
+
+func TestAStreamOfAppendsEndsOnlyBetweenRequests(t *testing.T) {
+	for want, end := range map[error]func(*authFixture){
+		rpctypes.ErrGRPCNoLeader: func(a *authFixture) { a.node.leader.Store(0) },
+		rpctypes.ErrGRPCStopped:  func(a *authFixture) { go a.server.Shutdown(a.Context()) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			a := newSequenceFixture(t)
+			ctx := metadata.AppendToOutgoingContext(t.Context(),
+				rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+			idle, busy, release := a.appender(ctx), a.appender(ctx), a.holdProposal()
+			a.expect("sending", busy.Send(busy.request(nil)), nil)
+			synctest.Wait()
+
+			began := time.Now()
+			end(a)
+			a.expect("the idle stream", idle.receive(), want)
+			if took := time.Since(began); took > maxLeaderlessTimeouts*time.Second {
+				t.Errorf("the idle stream ended after %v", took)
+			}
+			synctest.Wait()
+			release()
+			a.expect("the proposed request", busy.receive(), nil)
+			a.expect("after its reply", busy.receive(), want)
+		})
+	}
+}
+
+func TestALargeAppendIsChargedUntilItIsAnswered(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 256 << 10
+		a := newSequenceFixture(t)
+		s, release := a.appender(t.Context()), a.holdProposal()
+		charged := func() int64 {
+			synctest.Wait()
+			return a.server.limits.budget.Inbound().Stats().Used
+		}
+		a.expect("sending", s.Send(s.request(make([]byte, size))), nil)
+		if got := charged(); got < size {
+			t.Errorf("%d bytes are charged during the proposal", got)
+		}
+
+		release()
+		a.expect("the reply", s.receive(), nil)
+		if got := charged(); got != 0 {
+			t.Errorf("%d bytes are charged for an idle stream", got)
+		}
+	})
+}
+
+func FuzzAppendRequest(f *testing.F) {
+	f.Add(must.Get(proto.Marshal(&musterpb.AppendRequest{
+		Prefix: []byte("p/"), Values: [][]byte{nil, []byte("v")}, Nonce: 1, Lease: 2, MaxCount: 3, MaxBytes: 4,
+		Since: &musterpb.SequencePosition{Revision: 5, Created: 6, Last: 7},
+	})))
+	f.Add([]byte("\x40\x01"))
+	f.Fuzz(func(t *testing.T, body []byte) {
+		var got appendRequest
+		if got.decode(body) != nil || got.forbidden != 0 {
+			return
+		}
+		var want musterpb.AppendRequest
+		err := proto.Unmarshal(body, &want)
+		if err != nil || want.Fence || len(want.ProtoReflect().GetUnknown()) > 0 ||
+			string(got.prefix) != string(want.Prefix) || got.values != len(want.Values) {
+			t.Errorf("accepted %+v, which protobuf decodes as %v, %v", got, &want, err)
+		}
+	})
+}

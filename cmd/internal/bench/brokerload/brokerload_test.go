@@ -15,12 +15,12 @@ func TestEachKindOfLoadPrintsARatio(t *testing.T) {
 		t.Fatal(err)
 	}
 	var out strings.Builder
-	args := "--loads cursor,fanout,queue --members 1 --rounds 1 --duration 50ms --senders 3 --receivers 3"
+	args := "--loads secure,cursor,fanout,queue --members 1 --rounds 1 --duration 50ms --senders 3 --receivers 3"
 	if err := Main(t.Context(), append(strings.Fields(args), "--muster", binary), &out, muster{binary}); err != nil {
 		t.Fatal(err)
 	}
-	if got := out.String(); strings.Count(got, "≥") != 3 || strings.Contains(got, "NaN") {
-		t.Errorf("got this table, want three ratios with their goals:\n%s", got)
+	if got := out.String(); strings.Count(got, "≥") != 4 || strings.Contains(got, "NaN") {
+		t.Errorf("got this table, want four ratios with their goals:\n%s", got)
 	}
 }
 

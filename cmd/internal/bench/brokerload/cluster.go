@@ -25,13 +25,14 @@ const timeout = time.Minute
 type cluster struct {
 	System
 	dir       string
+	pki       *PKI
 	servers   []Server
 	processes []*exec.Cmd
 	releases  []func() // of the reserved ports
 }
 
-// startCluster starts n servers in a temporary directory. It does not wait for them.
-func startCluster(ctx context.Context, system System, n int) (_ *cluster, err error) {
+// startCluster starts n servers for a load in a temporary directory. It does not wait for them.
+func startCluster(ctx context.Context, system System, n int, l load) (_ *cluster, err error) {
 	c := &cluster{System: system}
 	if c.dir, err = os.MkdirTemp("", "muster-bench-"); err != nil {
 		return nil, err
@@ -42,6 +43,11 @@ func startCluster(ctx context.Context, system System, n int) (_ *cluster, err er
 		}
 	}()
 
+	if l.secure {
+		if c.pki, err = newPKI(c.dir, l.senders.programs+l.receivers.programs); err != nil {
+			return nil, err
+		}
+	}
 	dirs := make([]string, n)
 	for i := range dirs {
 		if dirs[i], err = os.MkdirTemp(c.dir, ""); err != nil {
@@ -56,7 +62,7 @@ func startCluster(ctx context.Context, system System, n int) (_ *cluster, err er
 			c.releases = append(c.releases, release)
 		}
 		return addr
-	})
+	}, c.pki)
 	if err := errors.Join(err, portErr); err != nil {
 		return nil, err
 	}
@@ -116,12 +122,29 @@ func (c *cluster) create(ctx context.Context, ch Channel) (addrs []string, err e
 func (c *cluster) createAt(ctx context.Context, ch Channel, s Server) (leader int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	client, err := c.Connect(ctx, []string{s.Addr})
+	client, err := c.connectAs(ctx, Admin, []string{s.Addr})
 	if err != nil {
 		return 0, err
 	}
 	defer client.Close() //nolint:errcheck // it has nothing in progress
 	return client.Create(ctx, ch, c.servers)
+}
+
+func (c *cluster) connectAs(ctx context.Context, user string, addrs []string) (Client, error) {
+	config, err := c.pki.clientTLS(user)
+	if err != nil {
+		return nil, err
+	}
+	return c.Connect(ctx, addrs, config)
+}
+
+func (c *cluster) addUsers(ctx context.Context, addrs []string) error {
+	client, err := c.connectAs(ctx, Admin, addrs)
+	if err != nil {
+		return err
+	}
+	defer client.Close() //nolint:errcheck // it has nothing in progress
+	return client.AddUsers(ctx, c.pki.Users)
 }
 
 // cpu returns the CPU time that the servers and this process have used, or 0 if it is unavailable.
@@ -137,6 +160,11 @@ func (c *cluster) cpu() (servers, clients time.Duration) {
 // profile writes CPU profiles of this process and of the servers to files whose names begin with
 // prefix. It takes the duration d, rounded down to seconds.
 func (c *cluster) profile(ctx context.Context, prefix string, d time.Duration) error {
+	config, err := c.pki.clientTLS(Admin)
+	if err != nil {
+		return err
+	}
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}
 	f, err := os.Create(prefix + "-clients.prof")
 	if err != nil {
 		return err
@@ -150,19 +178,19 @@ func (c *cluster) profile(ctx context.Context, prefix string, d time.Duration) e
 	var wg sync.WaitGroup
 	errs := make([]error, len(c.servers))
 	for i, s := range c.servers {
-		url := fmt.Sprintf("http://%s/debug/pprof/profile?seconds=%d", s.Profile, max(1, d/time.Second))
-		wg.Go(func() { errs[i] = download(ctx, url, fmt.Sprintf("%s-server%d.prof", prefix, i)) })
+		url := fmt.Sprintf("%s/debug/pprof/profile?seconds=%d", s.Profile, max(1, d/time.Second))
+		wg.Go(func() { errs[i] = download(ctx, client, url, fmt.Sprintf("%s-server%d.prof", prefix, i)) })
 	}
 	wg.Wait()
 	return errors.Join(errs...)
 }
 
-func download(ctx context.Context, url, path string) error {
+func download(ctx context.Context, client *http.Client, url, path string) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return err
 	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := client.Do(req)
 	if err != nil {
 		return err
 	}

@@ -23,26 +23,67 @@ type load struct {
 	senders, receivers role
 	// single sends each message only when the previous one has arrived, and compares their delays.
 	single bool
+	// secure gives the cluster a [PKI]. large sends messages of largeSize, whatever --size says.
+	secure, large bool
 	// goals holds the goal for the ratio by the number of members. If it is nil, the goal is the
 	// ratio of the last release.
 	goals map[int]float64
 }
 
 var loads = []load{
-	{"shared", "50 callers share one Topic", Topic, role{1, 50}, role{1, 1}, false, goals(3, 1.5)},
-	{"programs", "50 programs publish", Topic, role{50, 1}, role{1, 1}, false, goals(1.5, 1)},
-	{"cursor", "the same, and the subscriber has a cursor", Cursor, role{50, 1}, role{1, 1}, false, goals(1.5, 1)},
-	{"fanout", "one publisher, 100 subscribers", Topic, role{1, 1}, role{100, 1}, false, goals(0.8, 1)},
-	{"queue", "10 programs put, 50 programs work", Queue, role{10, 1}, role{50, 1}, false, nil},
-	{"queue-shared", "50 callers share one Queue, 50 programs work", Queue, role{1, 50}, role{50, 1}, false, nil},
-	{"delay", "median delay of a single message", Topic, role{1, 1}, role{1, 1}, true, nil},
+	{
+		name: "shared", about: "50 callers share one Topic",
+		senders: role{1, 50}, receivers: role{1, 1}, goals: goals(3, 1.5),
+	},
+	{
+		name: "programs", about: "50 programs publish",
+		senders: role{50, 1}, receivers: role{1, 1}, goals: goals(1.5, 1.5),
+	},
+	{
+		name: "secure", about: "the same over mutual TLS, with a user for each program", secure: true,
+		senders: role{50, 1}, receivers: role{1, 1}, goals: goals(1.5, 2),
+	},
+	{
+		name: "cursor", about: "50 programs publish, and the subscriber has a cursor", kind: Cursor,
+		senders: role{50, 1}, receivers: role{1, 1}, goals: goals(1.5, 1.5),
+	},
+	{
+		name: "large", about: "200 programs publish messages of 256 KiB", large: true,
+		senders: role{200, 1}, receivers: role{1, 1}, goals: goals(1.5, 1.5),
+	},
+	{
+		name: "fanout", about: "one publisher, 100 subscribers",
+		senders: role{1, 1}, receivers: role{100, 1}, goals: goals(0.8, 1),
+	},
+	{
+		name: "queue", about: "10 programs put, 50 programs work", kind: Queue,
+		senders: role{10, 1}, receivers: role{50, 1},
+	},
+	{
+		name: "queue-shared", about: "50 callers share one Queue, 50 programs work", kind: Queue,
+		senders: role{1, 50}, receivers: role{50, 1},
+	},
+	{
+		name: "delay", about: "median delay of a single message", single: true,
+		senders: role{1, 1}, receivers: role{1, 1},
+	},
 }
 
 func goals(one, three float64) map[int]float64 { return map[int]float64{1: one, 3: three} }
 
-// maxPending is how far the senders may be ahead of the slowest receiver. It is below [Retained], so
-// no message is trimmed before it arrives.
-const maxPending = 2000
+const largeSize = 256 << 10
+
+// limits returns how many messages a topic keeps, and how far the senders may be ahead of the slowest
+// receiver. The second is lower, so no message is trimmed before it arrives.
+func (l load) limits() (retained int64, pending int) {
+	switch {
+	case l.large:
+		return 500, 250
+	case l.single:
+		return 10_000, 1
+	}
+	return 10_000, 2000
+}
 
 // A result holds the figures of one run.
 type result struct {
@@ -59,15 +100,20 @@ type run struct {
 	cluster *cluster
 	round   int
 
-	ledger *ledger
-	sends  []func(context.Context, []byte) error // one for each caller
-	fail   context.CancelCauseFunc
+	programs int // connected so far
+	ledger   *ledger
+	sends    []func(context.Context, []byte) error // one for each caller
+	fail     context.CancelCauseFunc
 }
 
 // measure connects the load's programs, warms them up and measures them.
 func (r *run) measure(ctx context.Context) (result, error) {
-	ch := Channel{fmt.Sprint("bench", r.round), r.kind}
+	retained, window := r.limits()
+	ch := Channel{fmt.Sprint(Prefix, r.round), r.kind, retained}
 	addrs, err := r.cluster.create(ctx, ch)
+	if err == nil && r.secure && r.round == 0 {
+		err = r.cluster.addUsers(ctx, addrs)
+	}
 	if err != nil {
 		return result{}, err
 	}
@@ -82,12 +128,9 @@ func (r *run) measure(ctx context.Context) (result, error) {
 		return result{}, err
 	}
 
-	copies, window := len(receivers), maxPending
+	copies := len(receivers)
 	if r.kind == Queue {
 		copies = 1
-	}
-	if r.single {
-		window = 1
 	}
 	r.ledger = newLedger(copies, window)
 	for _, c := range senders {
@@ -118,11 +161,12 @@ func (r *run) connect(ctx context.Context, ro role, addrs []string, index int) (
 		addrs = []string{addrs[index%len(addrs)]}
 	}
 	for range ro.programs {
-		c, err := r.cluster.Connect(ctx, addrs)
+		c, err := r.cluster.connectAs(ctx, userName(r.programs), addrs)
 		if err != nil {
 			return clients, err
 		}
 		clients = append(clients, c)
+		r.programs++
 	}
 	return clients, nil
 }
@@ -153,6 +197,9 @@ func (r *run) send(ctx context.Context, d time.Duration) (*histogram.Histogram, 
 	sending, stop := context.WithTimeout(ctx, d)
 	defer stop()
 	template := make([]byte, r.size)
+	if r.large {
+		template = make([]byte, largeSize)
+	}
 	_, _ = rand.Read(template)
 
 	var wg sync.WaitGroup

@@ -44,19 +44,22 @@ func Main(ctx context.Context, args []string, out io.Writer, broker System) erro
 	fmt.Fprintf(out, "Each side shows the median of %d runs: messages per second or µs of delay, the range,\n"+
 		"and the servers' + clients' CPU µs per message.\n", o.rounds)
 	fmt.Fprintf(out, row, "load", "members", systems[0].Name(), broker.Name(), "ratio", "goal")
+	var failures []error
 	for _, n := range o.members {
 		for _, l := range loads {
-			if !slices.Contains(o.loads, l.name) {
+			if !slices.Contains(o.loads, l.name) || ctx.Err() != nil {
 				continue
 			}
 			results, err := o.alternate(ctx, o.resize(l), systems, n)
 			if err != nil {
-				return fmt.Errorf("%s with %d members: %w", l.name, n, err)
+				fmt.Fprintf(out, row, l.name, n, "failed", "", "", "")
+				failures = append(failures, fmt.Errorf("%s with %d members: %w", l.name, n, err))
+				continue
 			}
 			printRow(out, l, n, results)
 		}
 	}
-	return nil
+	return errors.Join(append(failures, ctx.Err())...)
 }
 
 func parse(args []string) (*options, error) {
@@ -74,7 +77,7 @@ func parse(args []string) (*options, error) {
 	f.IntSliceVar(&o.members, "members", []int{1, 3}, "cluster sizes")
 	f.IntVar(&o.rounds, "rounds", 3, "runs of each side; a lone program uses another server in each")
 	f.DurationVar(&o.duration, "duration", 2*time.Second, "how long each run sends, after a warm-up")
-	f.IntVar(&o.size, "size", 256, "message size in bytes")
+	f.IntVar(&o.size, "size", 256, "message size in bytes, except in the load large")
 	f.IntVar(&o.senderCount, "senders", 0, "number of senders in the loads that have several")
 	f.IntVar(&o.receiverCount, "receivers", 0, "number of receivers in the loads that have several")
 	f.StringVar(&o.profiles, "profiles", "", "directory for the CPU profiles of each run's clients and servers")
@@ -117,7 +120,7 @@ func (r role) resized(n int) role {
 func (o *options) alternate(ctx context.Context, l load, systems []System, members int) ([][]result, error) {
 	var clusters []*cluster
 	for _, s := range systems {
-		c, err := startCluster(ctx, s, members)
+		c, err := startCluster(ctx, s, members, l)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", s.Name(), err)
 		}

@@ -2,10 +2,16 @@ package brokerload
 
 import (
 	"context"
+	"crypto/rand"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/recipes/topic"
@@ -17,28 +23,43 @@ type muster struct{ binary string }
 
 func (muster) Name() string { return "Muster" }
 
-func (m muster) Servers(dirs []string, freeAddr func() string) ([]Server, error) {
+func (m muster) Servers(dirs []string, freeAddr func() string, pki *PKI) ([]Server, error) {
+	scheme, flags := "http://", []string{"--enable-pprof"}
+	if pki != nil {
+		// The password only enables authentication. Every user has a certificate.
+		password := filepath.Join(pki.dir, "password")
+		if err := os.WriteFile(password, []byte(rand.Text()), 0o600); err != nil {
+			return nil, err
+		}
+		scheme, flags = "https://", append(flags, "--initial-root-password-file", password)
+		ca, cert, key := pki.ServerFiles()
+		for _, side := range []string{"--", "--peer-"} {
+			flags = append(flags,
+				side+"client-cert-auth", side+"trusted-ca-file", ca, side+"cert-file", cert, side+"key-file", key)
+		}
+	}
+
 	var peers, initial []string
 	for i := range dirs {
-		peers = append(peers, "http://"+freeAddr())
+		peers = append(peers, scheme+freeAddr())
 		initial = append(initial, fmt.Sprintf("m%d=%s", i, peers[i]))
 	}
 
 	var servers []Server
 	for i, dir := range dirs {
 		addr := freeAddr()
-		servers = append(servers, Server{Addr: addr, Profile: addr, Command: []string{
+		servers = append(servers, Server{Addr: addr, Profile: scheme + addr, Command: append([]string{
 			m.binary, "server", "--name", fmt.Sprint("m", i), "--data-dir", filepath.Join(dir, "data"),
-			"--listen-client-urls", "http://" + addr, "--advertise-client-urls", "http://" + addr,
+			"--listen-client-urls", scheme + addr, "--advertise-client-urls", scheme + addr,
 			"--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i],
-			"--initial-cluster", strings.Join(initial, ","), "--dns-listen", freeAddr(), "--enable-pprof",
-		}})
+			"--initial-cluster", strings.Join(initial, ","), "--dns-listen", freeAddr(),
+		}, flags...)})
 	}
 	return servers, nil
 }
 
-func (muster) Connect(ctx context.Context, addrs []string) (Client, error) {
-	c, err := sdk.Open(ctx, sdk.Config{Endpoints: addrs})
+func (muster) Connect(ctx context.Context, addrs []string, config *tls.Config) (Client, error) {
+	c, err := sdk.Open(ctx, sdk.Config{Endpoints: addrs, TLS: config})
 	if err != nil {
 		return nil, err
 	}
@@ -60,6 +81,31 @@ func (c musterClient) Create(ctx context.Context, _ Channel, servers []Server) (
 	return 0, errors.New("the cluster has no leader")
 }
 
+func (c musterClient) AddUsers(ctx context.Context, names []string) error {
+	const role = "programs"
+	auth := pb.NewAuthClient(c.Conn())
+	if _, err := auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: role}); err != nil {
+		return err
+	}
+	channels := &authpb.Permission{
+		PermType: authpb.Permission_READWRITE, Key: []byte(Prefix), RangeEnd: []byte(Prefix + "\xff"),
+	}
+	_, err := auth.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{Name: role, Perm: channels})
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		user := &pb.AuthUserAddRequest{Name: name, Options: &authpb.UserAddOptions{NoPassword: true}}
+		if _, err := auth.UserAdd(ctx, user); err != nil {
+			return err
+		}
+		if _, err := auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: name, Role: role}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func (c musterClient) Sender(ch Channel) func(context.Context, []byte) error {
 	if ch.Kind == Queue {
 		q := queue.New(c.Client, ch.Name)
@@ -69,7 +115,7 @@ func (c musterClient) Sender(ch Channel) func(context.Context, []byte) error {
 		}
 	}
 
-	t := topic.New(c.Client, ch.Name, topic.WithMaxCount(Retained))
+	t := topic.New(c.Client, ch.Name, topic.WithMaxCount(ch.Retained))
 	return func(ctx context.Context, value []byte) error {
 		_, err := t.Publish(ctx, value)
 		return err

@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -42,11 +43,16 @@ type system struct{ binary string }
 
 func (system) Name() string { return "JetStream" }
 
-func (s system) Servers(dirs []string, freeAddr func() string) ([]brokerload.Server, error) {
+func (s system) Servers(dirs []string, freeAddr func() string, pki *brokerload.PKI) ([]brokerload.Server, error) {
 	var peers, routes []string
 	for i := range dirs {
 		peers = append(peers, freeAddr())
 		routes = append(routes, strconv.Quote("nats://"+peers[i]))
+	}
+
+	var clientAccess, peerAccess string
+	if pki != nil {
+		clientAccess, peerAccess = accessControl(pki)
 	}
 
 	var servers []brokerload.Server
@@ -54,23 +60,43 @@ func (s system) Servers(dirs []string, freeAddr func() string) ([]brokerload.Ser
 		addr, profile := freeAddr(), freeAddr()
 		_, profilePort, _ := net.SplitHostPort(profile)
 		config := fmt.Sprintf("server_name: %q\nlisten: %q\nprof_port: %s\n", strconv.Itoa(i), addr, profilePort)
-		config += fmt.Sprintf("jetstream {store_dir: %q, sync_interval: always}\n", dir)
+		config += fmt.Sprintf("jetstream {store_dir: %q, sync_interval: always}\n", dir) + clientAccess
 		if len(dirs) > 1 {
-			config += fmt.Sprintf("cluster {name: bench, listen: %q, routes: [%s]}\n",
-				peers[i], strings.Join(routes, ","))
+			config += fmt.Sprintf("cluster {name: bench, listen: %q, routes: [%s]\n%s}\n",
+				peers[i], strings.Join(routes, ","), peerAccess)
 		}
 		path := filepath.Join(dir, "nats.conf")
 		if err := os.WriteFile(path, []byte(config), 0o600); err != nil {
 			return nil, err
 		}
 		command := []string{s.binary, "-c", path}
-		servers = append(servers, brokerload.Server{Command: command, Addr: addr, Profile: profile})
+		servers = append(servers, brokerload.Server{Command: command, Addr: addr, Profile: "http://" + profile})
 	}
 	return servers, nil
 }
 
-func (system) Connect(_ context.Context, addrs []string) (brokerload.Client, error) {
-	conn, err := nats.Connect(strings.Join(addrs, ","))
+// accessControl returns the settings for a secure server's clients and peers. A client's certificate
+// names its user.
+func accessControl(pki *brokerload.PKI) (clients, peers string) {
+	users := fmt.Sprintf("{user: \"CN=%s\"}\n", brokerload.Admin)
+	for _, name := range pki.Users {
+		users += fmt.Sprintf(`{user: "CN=%s", permissions: {publish: [%q, "$JS.>"], subscribe: "_INBOX.>"}}`+"\n",
+			name, subject("*"))
+	}
+	ca, cert, key := pki.ServerFiles()
+	files := fmt.Sprintf("ca_file: %q, cert_file: %q, key_file: %q", ca, cert, key)
+	return fmt.Sprintf("tls {%s, verify_and_map: true}\nauthorization {users: [\n%s]}\n", files, users),
+		fmt.Sprintf("tls {%s}\n", files)
+}
+
+func subject(channel string) string { return brokerload.Prefix + "." + channel }
+
+func (system) Connect(_ context.Context, addrs []string, config *tls.Config) (brokerload.Client, error) {
+	var opts []nats.Option
+	if config != nil {
+		opts = append(opts, nats.Secure(config))
+	}
+	conn, err := nats.Connect(strings.Join(addrs, ","), opts...)
 	if err != nil {
 		return nil, err
 	}
@@ -88,11 +114,13 @@ type client struct{ js jetstream.JetStream }
 const durable = "bench"
 
 func (c client) Create(ctx context.Context, ch brokerload.Channel, servers []brokerload.Server) (int, error) {
-	config := jetstream.StreamConfig{Name: ch.Name, Storage: jetstream.FileStorage, Replicas: len(servers)}
+	config := jetstream.StreamConfig{
+		Name: ch.Name, Subjects: []string{subject(ch.Name)}, Storage: jetstream.FileStorage, Replicas: len(servers),
+	}
 	if ch.Kind == brokerload.Queue {
 		config.Retention = jetstream.WorkQueuePolicy
 	} else {
-		config.MaxMsgs = brokerload.Retained
+		config.MaxMsgs = ch.Retained
 	}
 	stream, err := c.js.CreateStream(ctx, config)
 	if err != nil {
@@ -111,9 +139,13 @@ func (c client) Create(ctx context.Context, ch brokerload.Channel, servers []bro
 	return 0, errors.New("the stream has no leader")
 }
 
+// AddUsers does nothing, because the servers' configuration lists the users.
+func (client) AddUsers(context.Context, []string) error { return nil }
+
 func (c client) Sender(ch brokerload.Channel) func(context.Context, []byte) error {
+	to := subject(ch.Name)
 	return func(ctx context.Context, value []byte) error {
-		_, err := c.js.Publish(ctx, ch.Name, value)
+		_, err := c.js.Publish(ctx, to, value)
 		return err
 	}
 }

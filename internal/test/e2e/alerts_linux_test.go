@@ -24,6 +24,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
@@ -416,10 +417,9 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 		return []string{"MusterWatchersBehind"}
 	},
 	"a held level": func(t *testing.T, watch func(...*Member)) []string {
-		// This release cannot be held below the level that it supports, but the last one can.
 		c := newCluster(t, 3, slowElectionFlags...)
 		for _, m := range c.Members {
-			m.Program, m.Env = prereq.LastReleaseBinary(t), []string{holdAt(lowHold)}
+			m.Env = []string{holdAt(int(machine.Floor))}
 		}
 		c.StartAll(t)
 		watch(c.Members...)

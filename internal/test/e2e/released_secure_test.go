@@ -14,7 +14,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -30,8 +29,6 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
-	"github.com/musterhq/muster/recipes/topic"
-	"github.com/musterhq/muster/sdk"
 )
 
 // secureArchive holds the files of a secure cluster and of a restored one, with their hosts.
@@ -190,41 +187,14 @@ func (s *secureSite) adminTLS() *tls.Config {
 	return cfg
 }
 
-// publishInCrowd lets publishers compete, so that they use the inbox, until done returns true.
-func publishInCrowd(t *testing.T, name string, done func() bool, opts ...topic.Option) {
-	t.Helper()
-	client := must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{plainMember}}))
-	defer client.Close()
-	eventually(t, "the publishers have used the inbox", func() bool {
-		var crowd sync.WaitGroup
-		for range 8 {
-			crowd.Go(func() {
-				if _, err := topic.New(client, name, opts...).Publish(t.Context(), []byte("from "+name)); err != nil {
-					t.Error(err)
-				}
-			})
-		}
-		crowd.Wait()
-		return done()
-	})
-}
-
-// recordInboxEntry copies an entry from the inbox of one topic to that of another. An entry lives for
-// milliseconds, so the copy stands in for one whose publisher has died.
-func recordInboxEntry(t *testing.T, cl *clientv3.Client, from, to string, opts ...topic.Option) {
-	t.Helper()
-	entries := cl.Watch(t.Context(), from+"/inbox/",
-		clientv3.WithPrefix(), clientv3.WithFilterDelete(), clientv3.WithRev(1))
-	publishInCrowd(t, from, func() bool { return len(entries) > 0 }, opts...)
-
-	entry := (<-entries).Events[0].Kv
-	put(t, cl, strings.Replace(string(entry.Key), from, to, 1), string(entry.Value))
-}
-
-// openInboxEntry checks that publishers deliver the entry that recordInboxEntry has left.
-func (s *secureSite) openInboxEntry(cl *clientv3.Client, from, to string) {
-	publishInCrowd(s.T, to, func() bool { return get(s.T, cl, to+"/inbox/", clientv3.WithPrefix()).Count == 0 })
-	s.run(plainCtl+"topic subscribe "+to+" --from=oldest --count=9", "from "+from)
+// publishBesideInbox checks that an entry in a topic's inbox is harmless. A publisher of a release up
+// to 0.9.0 left one if it died while it waited for another to publish for it.
+func (s *secureSite) publishBesideInbox(cl *clientv3.Client, name string) {
+	if n := get(s.T, cl, name+"/inbox/", clientv3.WithPrefix()).Count; n != 1 {
+		s.Fatalf("the inbox of %s has %d entries, want 1", name, n)
+	}
+	s.run(plainCtl + "topic publish " + name + " first second")
+	s.run(plainCtl+"topic subscribe "+name+" --from=oldest --count=2", "first\nsecond\n")
 }
 
 // TestRecordReleasedSecureData saves the files that the other recordings lack. It runs only as part
@@ -334,9 +304,6 @@ func (s *secureSite) recordSecureCluster() {
 func (s *secureSite) recordRestoredCluster() {
 	t := s.T
 	m := s.plainServer("plain")
-	cl := connect(t, plainMember)
-	recordInboxEntry(t, cl, "crowd", "news")
-	recordInboxEntry(t, cl, "limited", "digest", topic.WithMaxBytes(1<<20)) // an entry of version 2
 	s.run("ctl --endpoints=" + plainMember + " snapshot save plain.db")
 
 	registerAt(t, "", &Member{Member: cluster.Member{Client: plainMember}}, "lost", "10.0.0.9", "1h")
@@ -417,6 +384,9 @@ func hasAuditors(release string) bool { return hasRollouts(release) && release !
 
 // hasSuccessors reports whether a release with a secureArchive is later than 0.8.0.
 func hasSuccessors(release string) bool { return hasAuditors(release) && release != "25d697b" }
+
+// hasInbox reports whether a release with a secureArchive is 0.9.0 or earlier.
+func hasInbox(release string) bool { return !hasSuccessors(release) || release == "8d532dd" }
 
 // openOffline reads the files that need no running member.
 func (s *secureSite) openOffline() {
@@ -519,9 +489,11 @@ func (s *secureSite) openRestoredCluster(release string) {
 
 	s.plainServer("restored")
 	cl := connect(t, plainMember)
-	s.openInboxEntry(cl, "crowd", "news")
-	if hasAuditors(release) {
-		s.openInboxEntry(cl, "limited", "digest")
+	if hasInbox(release) {
+		s.publishBesideInbox(cl, "news")
+	}
+	if hasInbox(release) && hasAuditors(release) {
+		s.publishBesideInbox(cl, "digest") // an entry of version 2
 	}
 }
 

@@ -64,7 +64,6 @@ func refusedMethods() map[string]proto.Message {
 		"Resign": &v3electionpb.ResignRequest{Leader: leader}, "Dispatch": wrapperspb.Bytes([]byte(secretKey + "/")),
 		"Append":  &musterpb.AppendRequest{Prefix: []byte(secretKey + "/"), Values: [][]byte{key}},
 		"Resolve": &musterpb.ResolveRequest{Prefix: []byte(secretKey + "/"), Count: 1, Digest: make([]byte, 32)},
-		"Publish": publisherGreeting(secretKey + "/"),
 	}
 }
 

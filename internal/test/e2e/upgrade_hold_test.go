@@ -39,9 +39,14 @@ func requireText(t *testing.T, text string, wants ...string) {
 
 func awaitLatestLevel(t *testing.T, members ...*Member) {
 	t.Helper()
+	awaitLevel(t, float64(machine.Latest), members...)
+}
+
+func awaitLevel(t *testing.T, level float64, members ...*Member) {
+	t.Helper()
 	for _, m := range members {
-		eventually(t, m.Name+" is at the latest level", func() bool {
-			return metric(t, m, "muster_cluster_feature_level") == float64(machine.Latest)
+		eventually(t, fmt.Sprint(m.Name, " is at level ", level), func() bool {
+			return metric(t, m, "muster_cluster_feature_level") == level
 		})
 	}
 }
@@ -111,7 +116,7 @@ func TestAClusterThatIsHeldBelowTheFloorSurvivesItsFirstUpgradedMember(t *testin
 		restartWith(t, m)
 	}
 	m1.AwaitReady(t)
-	awaitLatestLevel(t, c.Members...)
+	awaitLevel(t, metric(t, m2, "muster_server_feature_level"), c.Members...)
 	if kvs := get(t, connect(t, m1.Client), "k").Kvs; len(kvs) != 1 || string(kvs[0].Value) != "served" {
 		t.Errorf("the upgraded member has %v", kvs)
 	}

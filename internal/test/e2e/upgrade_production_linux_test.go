@@ -24,6 +24,8 @@ func TestAProductionUpgradeIsTakenBack(t *testing.T) {
 	cluster.WithProductionOf(t, old, func(p *cluster.Production) {
 		level := productionLevel(p)
 		load := startLoadThrough(t, productionClient(t, p, p.Config().Endpoints...))
+		client := sdkClient(t, p.Config().TLS, p.Config().Endpoints...)
+		publishers := []*publishLoad{startPublishLoad(t, "first", 2, client), startPublishLoad(t, "second", 1, client)}
 		stopLookups := keepResolving(t, p)
 		install := func(binary string, hosts ...string) {
 			for _, name := range hosts {
@@ -32,6 +34,7 @@ func TestAProductionUpgradeIsTakenBack(t *testing.T) {
 				h.Stop()
 				h.Start()
 				load.awaitProgress(t)
+				awaitPublications(t, publishers)
 			}
 			p.Host("laptop").Install(binary)
 		}
@@ -56,6 +59,7 @@ func TestAProductionUpgradeIsTakenBack(t *testing.T) {
 		p.Host("m2").Kill() // one member goes back without a final checkpoint
 		install(old, "m2", "b1", "h2", "h1", "m3", "m1")
 		stopLookups()
+		t.Logf("calls of publishers: %v", checkPublications(t, client, publishers, nil))
 		load.haltWriters()
 		for _, m := range p.Members() {
 			load.requireStored(t, m.Name, productionClient(t, p, m.URL()))

@@ -120,6 +120,7 @@ type upgrade struct {
 	level      float64
 	cl         *clientv3.Client
 	load       *load
+	publishers []*publishLoad
 	clients    map[string]*process // clients of the earlier release, which run throughout
 	dns        string              // address of the earlier release's DNS server
 	registered int64
@@ -157,6 +158,7 @@ func startUpgrade(t *testing.T, old, oldProgram string, n int) *upgrade {
 	u.startAgents(t)
 	u.leases = u.agentLeases(t)
 	u.load = startLoad(t, u.Cluster)
+	u.startPublishers(t)
 	u.awaitProgress(t)
 	return u
 }
@@ -271,6 +273,7 @@ func (u *upgrade) awaitProgress(t *testing.T) {
 	}
 	before := turn()
 	u.load.awaitProgress(t)
+	awaitPublications(t, u.publishers)
 	eventually(t, "the old SDK client makes progress", func() bool { return u.clients["program"].Ended() || turn() != before })
 	for name, p := range u.clients {
 		if p.Ended() {
@@ -309,6 +312,7 @@ func (u *upgrade) finish(t *testing.T) {
 	if now := u.webRevision(t); now != u.registered {
 		t.Errorf("the old registrar's service was registered again, at revision %d after %d", now, u.registered)
 	}
+	u.checkPublishers(t)
 	u.stopClients(t)
 	u.load.finish(t, u.Cluster)
 	if r := must[*clientv3.AlarmResponse](t)(u.cl.AlarmList(within(t, waitTimeout))); len(r.Alarms) != 0 {

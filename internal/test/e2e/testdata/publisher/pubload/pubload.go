@@ -24,9 +24,11 @@ const Format = "call %s %s %d %d %d %d\n"
 
 // The results of a call.
 const (
-	Published = "published"
-	Unknown   = "unknown"
-	Failed    = "failed"
+	Published  = "published"
+	Abandoned  = "abandoned"  // the outcome is unknown, and the caller has given up
+	Unresolved = "unresolved" // the outcome is unknown, although the caller would have waited
+	Refused    = "refused"    // by a quota
+	Failed     = "failed"
 )
 
 // Value returns the value of a call's message with the given index.
@@ -62,9 +64,15 @@ func publish(ctx context.Context, to *topic.Topic, call string, out io.Writer) {
 
 	began, result := time.Now(), Published
 	seq, err := to.Publish(ctx, values...)
-	if errors.Is(err, sdk.ErrUnknownOutcome) {
-		result = Unknown
-	} else if err != nil {
+	deadline, _ := ctx.Deadline()
+	switch unknown := errors.Is(err, sdk.ErrUnknownOutcome); {
+	case unknown && ctx.Err() == nil && time.Now().Before(deadline):
+		result = Unresolved
+	case unknown:
+		result = Abandoned
+	case errors.Is(err, sdk.ErrQuotaExceeded):
+		result = Refused
+	case err != nil:
 		result = Failed
 	}
 	fmt.Fprintf(out, Format, result, call, len(values), seq, began.UnixNano(), time.Now().UnixNano())

@@ -163,10 +163,10 @@ func (x *hostMatrix) forbiddenCalls(t *testing.T) (calls []forbiddenCall) {
 	return calls
 }
 
-// harmlessMethods lists the methods that need no forbiddenCall. They only read, except for Dispatch
-// and Publish, whose writes are transactions of the caller.
+// harmlessMethods lists the methods that need no forbiddenCall. They only read, except for Dispatch,
+// whose writes are transactions of the caller.
 var harmlessMethods = strings.Fields(`Range RangeStream Watch LeaseTimeToLive LeaseLeases MemberList Status RoleGet
-	QuotaList Leader Observe Dispatch Publish Follow IdentityRights`)
+	QuotaList Leader Observe Dispatch Follow IdentityRights`)
 
 func TestNoAPILetsAHostChangeAnother(t *testing.T) {
 	t.Parallel()

@@ -74,6 +74,7 @@ func requireNoLeftovers(t *testing.T, admin *clientv3.Client) {
 
 // isData reports whether a key is meant to outlive the clients.
 func isData(key string) bool {
-	return slices.Contains([]string{"line/semaphore", counterKey, barrierKey, topicKey + "/tail"}, key) ||
+	lasting := []string{"line/semaphore", counterKey, barrierKey, topicKey + "/tail", topicKey + "/fence"}
+	return slices.Contains(lasting, key) ||
 		strings.HasPrefix(key, guardedKey("")) || strings.HasPrefix(key, topicKey+"/log/") || strings.HasPrefix(key, bankPrefix)
 }

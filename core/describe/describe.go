@@ -63,6 +63,10 @@ func Command(c machine.Command, e Effects) (d Description) {
 		} else if e.ChangedKeys {
 			d.Action, d.Detail = "txn", "else"
 		}
+	case machine.Append:
+		if e.ChangedKeys {
+			d.Action = "append"
+		}
 	case machine.LeaseGrant, machine.LeaseRevoke, machine.LeaseExpire, machine.LeaseSuspect:
 		d.Action, d.Detail = describeLeases(c.Kind, e.Leases)
 	case machine.Compact:

@@ -87,11 +87,12 @@ func FindAppend(v *View, p Permit, r *musterpb.ResolveRequest) (*musterpb.Resolv
 	return resp, nil
 }
 
-// An appendFinder recognizes the values of one request in a series of records. They have its nonce
-// and consecutive numbers, and the first has its digest.
+// An appendFinder recognizes the values of one request in a series of records. They have its nonce,
+// one revision and consecutive numbers, and the first has its digest.
 type appendFinder struct {
 	request       *musterpb.ResolveRequest
 	matched, last int64 // how many values have matched, and the number of the last
+	revision      int64 // of the last value
 	sawNonce      bool
 }
 
@@ -104,13 +105,13 @@ func (f *appendFinder) completes(kv mvcc.Record) bool {
 		return false
 	}
 	f.sawNonce = true
-	if f.matched > 0 && number == f.last+1 {
+	if f.matched > 0 && number == f.last+1 && kv.ModRevision() == f.revision {
 		f.matched++
 	} else if digest := sha256.Sum256(kv.Value()); bytes.Equal(digest[:], f.request.Digest) {
 		f.matched = 1
 	} else {
 		f.matched = 0
 	}
-	f.last = number
+	f.last, f.revision = number, kv.ModRevision()
 	return f.found()
 }

@@ -69,7 +69,8 @@ func (m *Machine) trim(a *appendRun, base *sequence.Mark, end []byte, added int6
 
 	if a.maxBytes > 0 && t.Bytes+added-base.Bytes > a.maxBytes {
 		total := added
-		if err := tx.RangeEach(c.old, func(r mvcc.Record) bool { total += int64(len(r.Value())); return true }); err != nil {
+		add := func(r mvcc.Record) bool { total += int64(len(r.Value())); return true }
+		if err := tx.RangeEach(c.old, add); err != nil {
 			return err
 		}
 		if total-c.freed > a.maxBytes {

@@ -236,7 +236,8 @@ func (m *Machine) get(key []byte) (mvcc.Record, bool) {
 func (m *Machine) permit(c *Encoded) (Permit, error) {
 	cmd := c.Decode()
 	a, err := accessAt(m.level, m.auth, cmd.User, cmd.AuthRevision)
-	return Permit{access: a, users: m.auth, leases: m.leases, state: machineReader{m}, user: cmd.User, level: m.level}, err
+	p := Permit{access: a, users: m.auth, leases: m.leases, state: machineReader{m}, user: cmd.User, level: m.level}
+	return p, err
 }
 
 func (m *Machine) authorizeKeys(c *Encoded) error {

@@ -42,7 +42,10 @@ func putCommand(b *testing.B, i uint64) []byte {
 
 // benchApply applies entries of 64 commands and publishes after each, as a loaded member does.
 func benchApply(b *testing.B, commands [][]byte, quotaPrefixes ...string) {
-	m := benchMachine(b)
+	benchApplyTo(b, benchMachine(b), commands, quotaPrefixes...)
+}
+
+func benchApplyTo(b *testing.B, m *machine.Machine, commands [][]byte, quotaPrefixes ...string) {
 	for _, prefix := range quotaPrefixes {
 		c := machine.Command{Kind: machine.SetQuota, Body: quotaBody(prefix, 1<<40, 1<<40)}
 		if err := m.Apply(1, 1, c.AppendTo(nil), false).Err; err != nil {

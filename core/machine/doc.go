@@ -22,9 +22,12 @@
 //   - PrefixQuota limits the live keys under a prefix. Every write updates the quota's usage
 //     (prefixquota.go). Before a write is executed, its net effect is checked against the quota
 //     (prefixquota_check.go).
+//   - Append writes values under the next numbers of a sequence, and trims it (append.go).
+//     SequencePosition reads where a sequence ends, and FindAppend whether a request was executed.
 //   - Permit holds a user's permissions in a View. It checks every range that a request accesses.
 //   - Origin records the v2 action that made a change. It is stored with the key.
-//   - CheckDelete and CheckTxn are stateless checks that core/api/v3rpc makes before it proposes.
+//   - CheckDelete, CheckTxn and CheckAppend are stateless checks that core/api/v3rpc makes before
+//     it proposes.
 //
 // # Adding a command
 //
@@ -39,6 +42,8 @@
 //     new codes in errorCode.
 //  3. Propose it with Node.Propose, or with proposeOwn in core/node if the leader issues it. Both
 //     check the level; Node.Propose returns an error that core/api/v3rpc passes on.
+//  4. Describe it in core/describe. In core/node, say whether it is urgent (urgent.go) and, if it
+//     writes keys, how the journal records it (journal.go).
 //
 // Earlier releases skip a new field in an old command's body, and their state would diverge. Code
 // that sends such a field must first call Node.Allow(ctx, "feature name", machine.Latest).
@@ -87,7 +92,7 @@
 //   - A range with a sort target but no order is sorted before its limit is applied. etcd applies
 //     the limit first.
 //   - The NOSPACE alarm clears automatically. While it is raised, the registry's health reports and
-//     overrides can still be written, using reserved space.
+//     overrides can still be written, using reserved space. So can the fence of a sequence.
 //
 // internal/test/differential finds such differences, and lists them with those of the wire
 // protocol.

@@ -128,15 +128,23 @@ func TestBatchingPublishingAndCheckpointsChangeNothing(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 9))
 		s := spec.New() // used only to estimate the current revision
 		g := &gen{rng: rng, rev: s.Rev}
+		request := g.request
+		if seed%5 == 4 {
+			request = newSequenceGen(rng, s, true).request
+		}
 		var commands [][]byte
 		for id := range 800 {
-			kind, req := g.request()
+			kind, req := request()
 			body, err := proto.Marshal(req)
 			if err != nil {
 				t.Fatal(err)
 			}
 			if _, err := s.Apply(req); err == nil && g.oneIn(3) {
 				body = append([]byte(nil), body...)
+			}
+			if seed%5 == 4 { // an append has an effect only while the spec's revisions are the machine's
+				commands = append(commands, (&machine.Command{Kind: kind, ID: uint64(id), Body: body}).AppendTo(nil))
+				continue
 			}
 			switch rng.IntN(40) {
 			case 0:

@@ -19,6 +19,8 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/spec"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
+	"github.com/musterhq/muster/internal/protocol/sequence"
 	"github.com/musterhq/muster/internal/testutil/fuzzrand"
 )
 
@@ -38,6 +40,7 @@ func sameRejection(got, want error) bool {
 		{lease.ErrExists, rpctypes.ErrLeaseExist},
 		{lease.ErrTTLTooLarge, rpctypes.ErrLeaseTTLTooLarge},
 		{machine.ErrQuotaExceeded, spec.ErrQuotaExceeded},
+		{sequence.ErrUnrelated, spec.ErrUnrelated},
 	}
 	for _, p := range pairs {
 		if errors.Is(want, p.spec) {
@@ -59,6 +62,8 @@ func responseOf(t testing.TB, req proto.Message, res machine.Result) proto.Messa
 		resp = &pb.DeleteRangeResponse{Header: header}
 	case *pb.TxnRequest:
 		resp = &pb.TxnResponse{Header: header}
+	case *musterpb.AppendRequest:
+		resp = &musterpb.AppendResponse{}
 	case *pb.CompactionRequest:
 		resp = &pb.CompactionResponse{Header: header}
 	case *pb.LeaseGrantRequest:

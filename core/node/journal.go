@@ -37,7 +37,7 @@ func (a *Applier) recordRevision(c *machine.Encoded, rev int64) {
 		how = journal.Put
 	case machine.DeleteRange:
 		how = journal.Delete
-	case machine.Txn:
+	case machine.Txn, machine.Append: // an append is executed as a txn
 		how = journal.Txn
 	case machine.LeaseRevoke:
 		how = journal.Revoke

@@ -11,10 +11,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/musterhq/muster/core/journal"
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 func withJournal(c *Config) { c.Journal = new(journal.Journal) }
@@ -66,6 +70,22 @@ func (m *member) crashImage(t *testing.T) string {
 func journalsIn(dir string) []string {
 	names, _ := filepath.Glob(filepath.Join(dir, datadir.Checkpoints, "*"+journalSuffix))
 	return names
+}
+
+func TestJournalRecordsAnAppendAsATransaction(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newClusterOn(t, 1, withJournal)[0]
+		since := &musterpb.SequencePosition{Revision: m.writeLater(t, "k").Rev}
+		body, err := proto.Marshal(&musterpb.AppendRequest{Prefix: []byte("s/"), Values: [][]byte{nil}, Since: since})
+		if err != nil {
+			t.Fatal(err)
+		}
+		res, err := m.Propose(t.Context(), machine.Append, body, "", 0)
+		if w, _ := m.cfg.Journal.Lookup(since.Revision + 1); err != nil || w.How != journal.Txn {
+			t.Errorf("the journal has %+v after %+v, %v", w, res, err)
+		}
+	})
 }
 
 func TestJournalSurvivesRestartsAndCrashes(t *testing.T) {

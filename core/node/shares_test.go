@@ -178,6 +178,7 @@ func TestHealthChangesAndLoginsAreUrgent(t *testing.T) {
 		{machine.Txn, txn("key"), false},
 		{machine.Txn, txn(health), true},
 		{machine.Txn, &pb.TxnRequest{Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestTxn{RequestTxn: txn(health)}}}}, true},
+		{machine.Append, nil, false},
 		{machine.LeaseGrant, nil, false},
 		{machine.LeaseRevoke, nil, true},
 		{machine.Authenticate, nil, true},

@@ -18,7 +18,7 @@ func isUrgent(kind machine.Kind, body []byte) bool {
 	case machine.Txn:
 		return len(body) <= keyspace.MaxReservePut && writesStatus(body)
 	}
-	return kind != machine.LeaseGrant
+	return kind != machine.LeaseGrant && kind != machine.Append
 }
 
 // hasStatusKey reports whether an encoded put or delete targets a status key, such as an instance's

@@ -28,6 +28,8 @@ type client struct {
 
 	lease    int64
 	leaseTTL time.Duration
+
+	appender appender
 }
 
 const (
@@ -96,6 +98,8 @@ func (c *client) next() {
 		c.authOp(m, value)
 	case w.opts.users && x >= 30 && x < 45:
 		c.enrollmentOp(m, value)
+	case w.opts.sequences && (x >= 35 && x < 85 || c.appender.lost != nil):
+		c.sequenceOp(m, value)
 	case w.opts.quotas && x >= 10 && x < 50:
 		c.quotaOp(m, value)
 	case x < 30:

@@ -29,6 +29,8 @@
 //   - Every key's history is linearizable (porcupine, with Horn and Kroening's per-key partition),
 //     including operations with unknown outcome. A read of one or many keys shows a committed
 //     state, no older than anything acknowledged or read before it began.
+//   - Each value that a client appends to a sequence is written once, under the number that the
+//     client was told, or never if it was told that, also after a lost reply (sequences.go).
 //   - A member serves local reads only once it has everything that was acknowledged before it
 //     started.
 //   - Watchers of all keys and of ranges get every revision's events once, in order, complete and

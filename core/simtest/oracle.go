@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/core/replica"
 	"github.com/musterhq/muster/core/spec"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 // The oracle records the committed history and checks it against the specification. It takes each
@@ -151,7 +152,7 @@ func (t *oracle) recordRevision(w *World, m *member, cs []change) {
 		}
 		if !c.deleted {
 			id := key + "=" + string(c.value)
-			if at := t.written[id]; at != 0 && !isMark(key) {
+			if at := t.written[id]; at != 0 && !isMark(key) && !mayRepeat(key) {
 				w.fail("%s: %s is written at revision %d and again at %d", m.name, id, at, c.rev)
 			}
 			t.written[id] = c.rev
@@ -439,6 +440,7 @@ func withoutHeader(resp proto.Message) {
 		r.Header = nil
 	case *pb.TxnResponse:
 		r.Header = nil
+	case *musterpb.AppendResponse: // it has none
 	default:
 		m := r.ProtoReflect()
 		m.Clear(m.Descriptor().Fields().ByNumber(1))

@@ -15,19 +15,20 @@ import (
 )
 
 var (
-	seedFlag     = flag.Uint64("seed", 0, "replay one seed (make sim SEED=n)")
-	membersFlag  = flag.Int("members", 0, "members of the cluster (default: drawn from the seed)")
-	clientsFlag  = flag.Int("clients", 0, "clients (default 5)")
-	watchersFlag = flag.Int("watchers", 0, "watchers (default 3)")
-	durationFlag = flag.Duration("duration", 0, "virtual time with faults (default 1m)")
-	withoutFlag  = flag.String("without", "", "kinds of fault to leave out, separated by commas")
-	faultsFlag   = flag.String("faults", "", "comma-separated numbers of the faults to inject, or - for none")
-	quotasFlag   = flag.Bool("quotas", false, "use small, frequently changing prefix quotas")
-	usersFlag    = flag.Bool("users", false, "enable authentication with frequently changing permissions")
-	shrinkFlag   = flag.Bool("shrink", false, "look for the smallest run in which the seed fails")
-	everyFlag    = flag.Bool("every", false, "crash at every single I/O (make sim-crash)")
-	soakFlag     = flag.Duration("soak", 0, "run fresh seeds for this duration (make sim-soak TIME=8h)")
-	workerFlag   = flag.Bool("worker", false, "run as a worker process of a soak")
+	seedFlag      = flag.Uint64("seed", 0, "replay one seed (make sim SEED=n)")
+	membersFlag   = flag.Int("members", 0, "members of the cluster (default: drawn from the seed)")
+	clientsFlag   = flag.Int("clients", 0, "clients (default 5)")
+	watchersFlag  = flag.Int("watchers", 0, "watchers (default 3)")
+	durationFlag  = flag.Duration("duration", 0, "virtual time with faults (default 1m)")
+	withoutFlag   = flag.String("without", "", "kinds of fault to leave out, separated by commas")
+	faultsFlag    = flag.String("faults", "", "comma-separated numbers of the faults to inject, or - for none")
+	quotasFlag    = flag.Bool("quotas", false, "use small, frequently changing prefix quotas")
+	sequencesFlag = flag.Bool("sequences", false, "append to a sequence, and resolve lost replies")
+	usersFlag     = flag.Bool("users", false, "enable authentication with frequently changing permissions")
+	shrinkFlag    = flag.Bool("shrink", false, "look for the smallest run in which the seed fails")
+	everyFlag     = flag.Bool("every", false, "crash at every single I/O (make sim-crash)")
+	soakFlag      = flag.Duration("soak", 0, "run fresh seeds for this duration (make sim-soak TIME=8h)")
+	workerFlag    = flag.Bool("worker", false, "run as a worker process of a soak")
 )
 
 // A run allocates a hundred times as much memory as it retains. With the default GC settings,
@@ -51,8 +52,8 @@ var regressions = []uint64{
 
 func replay(seed uint64) string {
 	args := ""
-	if *usersFlag || *quotasFlag {
-		args = fmt.Sprintf(" ARGS='-users=%t -quotas=%t'", *usersFlag, *quotasFlag)
+	if *usersFlag || *quotasFlag || *sequencesFlag {
+		args = fmt.Sprintf(" ARGS='-users=%t -quotas=%t -sequences=%t'", *usersFlag, *quotasFlag, *sequencesFlag)
 	}
 	return fmt.Sprintf("replay with: make sim SEED=%[1]d%[2]s\nshrink with: make sim-shrink SEED=%[1]d%[2]s", seed, args)
 }
@@ -120,7 +121,7 @@ func TestSeed(t *testing.T) {
 func optionsFromFlags() Options {
 	opts := Options{
 		Seed: *seedFlag, Members: *membersFlag, Clients: *clientsFlag, Watchers: *watchersFlag, Duration: *durationFlag,
-		quotas: *quotasFlag,
+		quotas: *quotasFlag, sequences: *sequencesFlag,
 	}
 	if *usersFlag {
 		withUsers(&opts)
@@ -249,6 +250,9 @@ func arguments(o Options) string {
 	}
 	if o.quotas {
 		args = append(args, "-quotas")
+	}
+	if o.sequences {
+		args = append(args, "-sequences")
 	}
 	if o.users {
 		args = append(args, "-users")

@@ -75,7 +75,9 @@ type verdict struct {
 func newSoak(first uint64, log io.Writer) *soak {
 	return &soak{began: time.Now(), first: first, log: log, command: func() *exec.Cmd {
 		exe, err := os.Executable()
-		cmd := exec.Command(exe, "-test.run=^TestSoakWorker$", "-test.timeout=0", "-worker", fmt.Sprint("-users=", *usersFlag), fmt.Sprint("-quotas=", *quotasFlag))
+		cmd := exec.Command(exe, "-test.run=^TestSoakWorker$", "-test.timeout=0", "-worker",
+			fmt.Sprint("-users=", *usersFlag), fmt.Sprint("-quotas=", *quotasFlag),
+			fmt.Sprint("-sequences=", *sequencesFlag))
 		cmd.Err = cmp.Or(cmd.Err, err)
 		// Limit each worker to one processor, so that the workers' garbage collectors do not
 		// compete.
@@ -219,7 +221,7 @@ func TestSoakWorker(t *testing.T) {
 		v := verdict{Seed: seed}
 		t.Run(in.Text(), func(t *testing.T) {
 			var err error
-			opts := Options{Seed: seed, quotas: *quotasFlag}
+			opts := Options{Seed: seed, quotas: *quotasFlag, sequences: *sequencesFlag}
 			if *usersFlag {
 				withUsers(&opts)
 			}

@@ -20,8 +20,7 @@ import (
 //
 // In a rolling upgrade, the members start on the previous release, which supports a lower feature
 // level, and are upgraded one at a time during the other faults. Some are rolled back for a while,
-// and some joining hosts run the previous release. While no level above the floor exists, the
-// upgrade leads to an imagined one, which adds nothing.
+// and some joining hosts run the previous release.
 //
 // Three kinds of host may start with the previous release after the level was raised: rolled-back
 // members, joining hosts, and initial members that have never served requests. The cluster must
@@ -54,7 +53,6 @@ func (w *World) planUpgrade() {
 	}
 
 	u.rng, u.raises = rng, map[raise]bool{}
-	u.to = max(machine.Latest, machine.Floor+1)
 	u.from = machine.Floor + machine.Level(rng.IntN(int(u.to-machine.Floor)))
 	for _, m := range w.members {
 		m.cfg.Machine.Speaks = u.from

@@ -49,6 +49,8 @@ type Options struct {
 	users bool
 	// quotas makes clients set prefix quotas and write keys under those prefixes.
 	quotas bool
+	// sequences makes clients append to a sequence.
+	sequences bool
 	// kinds, if not nil, restricts the kinds of fault.
 	kinds []string
 	mild  bool // limits how many faults occur at once; see mild.go
@@ -155,6 +157,7 @@ type World struct {
 	injected []injectedFault
 	oracle   oracle
 	history  []*call
+	appends  []appendOutcome
 	leases   leaseChecker
 	log      *slog.Logger
 	stats    Stats
@@ -192,6 +195,7 @@ func (w *World) result() (Stats, error) {
 	}
 	w.stats.Simulated = w.now
 	w.stats.Trace = w.trace
+	w.checkAppends()
 	if w.failure == nil {
 		w.failure = w.checkHistories()
 	}

@@ -148,7 +148,8 @@ func (s *State) AppendTxn(r *musterpb.AppendRequest) (*pb.TxnRequest, error) {
 	put(named(r.Prefix, "tail"), record, 0)
 	if from := max(t.Cut, 1); next.Cut > from {
 		d := &pb.DeleteRangeRequest{Key: bound(r.Prefix, from), RangeEnd: bound(r.Prefix, next.Cut)}
-		txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: d}})
+		trim := &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: d}}
+		txn.Success = append(txn.Success, trim)
 	}
 	for i, v := range r.Values {
 		put(fmt.Appendf(bound(r.Prefix, t.Seq+1+int64(i)), "-%08x", r.Nonce), v, r.Lease)

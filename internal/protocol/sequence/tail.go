@@ -81,7 +81,8 @@ func (t *Tail) Parse(b []byte) error {
 			s.failed = true
 		}
 	}
-	if s.skipSpace(); s.failed || len(s.rest) > 0 || t.Seq < 0 || t.Bytes < 0 || t.Cut < 0 || t.Cut > t.Seq+1 {
+	s.skipSpace()
+	if s.failed || len(s.rest) > 0 || t.Seq < 0 || t.Bytes < 0 || t.Cut < 0 || t.Cut > t.Seq+1 {
 		*t = Tail{}
 		return fmt.Errorf("%w: the tail holds %.100q", ErrUnrelated, b)
 	}
@@ -102,7 +103,8 @@ func (s *scanner) skipSpace() {
 
 // accept consumes c if it is the next token.
 func (s *scanner) accept(c byte) bool {
-	if s.skipSpace(); len(s.rest) == 0 || s.rest[0] != c {
+	s.skipSpace()
+	if len(s.rest) == 0 || s.rest[0] != c {
 		return false
 	}
 	s.rest = s.rest[1:]

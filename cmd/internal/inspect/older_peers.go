@@ -10,8 +10,8 @@ import (
 )
 
 // OlderPeers returns a function that reports whether a member of release 0.9.0 answers, which cannot
-// renew an HTTP holder's key under NAME//. That release has this one's feature level, so only a query
-// tells them apart. A silent member does not count: it renews nothing, and an outage must not hide
+// renew an HTTP holder's key under NAME//. A held feature level does not show whether there is one, so
+// it takes a query. A silent member does not count: it renews nothing, and an outage must not hide
 // holders from etcd's clients.
 func OlderPeers(member *server.Insight) func(context.Context) bool {
 	a := &API{member: member, node: member.Node()}

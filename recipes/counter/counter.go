@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/chanutil"
+	"github.com/musterhq/muster/recipes/internal/contest"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
@@ -79,7 +80,7 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 	ctx, cancel := waitqueue.Join(ctx, c.session)
 	defer cancel()
 	maybe := false // an earlier attempt may have been applied
-	contest := newContest()
+	pace := contest.New()
 	// fresh is true once this call has read the value from the store.
 	for fresh := false; ; fresh = true {
 		sum := c.value + delta
@@ -98,8 +99,8 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 			},
 			Else: []sdk.Op{sdk.OpGet(c.name), sdk.OpGet(c.note)},
 		}
-		if contest.starving() {
-			t.Else = append([]sdk.Op{claim(c.name)}, t.Else...)
+		if pace.Starving() {
+			t.Else = append([]sdk.Op{contest.Claim(c.name)}, t.Else...)
 		}
 		sent := time.Now()
 		r, doubt, err := outcome.WaitTxn(ctx, c.session.Client(), t)
@@ -125,7 +126,7 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 			return 0, c.describeFailure(invalid, maybe)
 		}
 		claimed := c.value == value && c.version == version+1
-		if !contest.lost(ctx, time.Since(sent), claimed) {
+		if !pace.Lost(ctx, time.Since(sent), claimed) {
 			return 0, c.describeFailure(context.Cause(ctx), maybe)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/internal/client/dispatch"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
+	"github.com/musterhq/muster/recipes/internal/contest"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
@@ -32,11 +32,10 @@ const (
 
 // A call is one call of Publish.
 type call struct {
-	ctx     context.Context
-	values  [][]byte
-	size    int64
-	caller  any               // calls may be combined only if their callers are equal
-	receipt *dispatch.Receipt // set if a member makes the call for a client
+	ctx    context.Context
+	values [][]byte
+	size   int64
+	caller any // calls may be combined only if their callers are equal
 
 	state callState     // guarded by Topic.mu
 	done  chan struct{} // closed when seq and err are set
@@ -44,10 +43,9 @@ type call struct {
 	err   error
 
 	// Only the writer uses the fields below once the call is queued.
-	alone     bool // the call is not combined with others
-	direct    bool // a member rejected the call as too large for the inbox
-	begun     bool
-	conflicts int
+	alone bool // the call is not combined with others
+	begun bool // it has made a conditional write
+	pace  contest.Contest
 	// interruptions counts the attempts that were interrupted for another call. Only calls with equal
 	// counts are combined, so a series of impatient callers cannot starve a patient one.
 	interruptions int
@@ -124,18 +122,17 @@ func (t *Topic) takeGroup() []*call {
 // then the writer, unless there is no call and the result is nil.
 func (t *Topic) takeGroupLocked() (group []*call) {
 	var count, size int64 // the room that is left
-	ops := maxOps >> t.groupHalvings
 	t.mu.queue = slices.DeleteFunc(t.mu.queue, func(c *call) bool {
 		switch {
 		case c.ctx.Err() != nil:
 			c.finishLocked(0, context.Cause(c.ctx))
 			return true
 		case group == nil:
-			count, size = t.groupLimits(c)
-		case !c.mayJoin(group[0]) || int64(len(c.values)) > count || c.size > size || c.ops() > ops:
+			count, size = t.groupLimits()
+		case !c.mayJoin(group[0]) || int64(len(c.values)) > count || c.size > size:
 			return false
 		}
-		count, size, ops = count-int64(len(c.values)), size-c.size, ops-c.ops()
+		count, size = count-int64(len(c.values)), size-c.size
 		c.state, group = writing, append(group, c)
 		return true
 	})
@@ -147,25 +144,9 @@ func (c *call) mayJoin(first *call) bool {
 	return !c.alone && !first.alone && c.caller == first.caller && c.interruptions == first.interruptions
 }
 
-// ops returns the number of operations that c adds to a transaction.
-func (c *call) ops() int {
-	if c.receipt != nil {
-		return len(c.values) + 1
-	}
-	return len(c.values)
-}
-
-func (c *call) fitsInbox() bool {
-	return !c.direct && len(c.values) <= maxEntryValues && c.size <= maxEntryBytes
-}
-
-// groupLimits returns the number and total size of the messages in a group that begins with first.
-func (t *Topic) groupLimits(first *call) (count, size int64) {
+// groupLimits returns the number and total size of the messages in a group.
+func (t *Topic) groupLimits() (count, size int64) {
 	count, size = maxBatch>>t.groupHalvings, maxGroupBytes>>t.groupHalvings
-	if first.receipt == nil && first.fitsInbox() && t.isContended() {
-		count, size = min(count, maxEntryValues), min(size, maxEntryBytes)
-	}
-
 	// An entry never trims its own messages.
 	if t.maxCount > 0 {
 		count = min(count, t.maxCount)
@@ -195,7 +176,7 @@ func (t *Topic) write(group []*call) {
 		cancel()
 	}
 
-	if err != nil && !errors.Is(err, sdk.ErrUnknownOutcome) && !errors.Is(err, dispatch.ErrDeclined) {
+	if err != nil && !errors.Is(err, sdk.ErrUnknownOutcome) {
 		// Nothing was written. Any of the calls may be the cause, so each gets its own error.
 		for _, c := range group {
 			if isInterrupted {
@@ -214,16 +195,13 @@ func (t *Topic) write(group []*call) {
 
 // newEntry returns the entry that publishes the messages of a group.
 func (t *Topic) newEntry(group []*call) entry {
-	e := entry{Version: entryVersion, MaxCount: t.maxCount, MaxBytes: t.maxBytes, direct: !group[0].fitsInbox()}
+	e := entry{MaxCount: t.maxCount, MaxBytes: t.maxBytes}
 	for _, c := range group {
 		for _, v := range c.values {
 			if len(group) > 1 {
 				v = bytes.Clone(v) // the write can outlast the call
 			}
 			e.Values = append(e.Values, v)
-		}
-		if c.receipt != nil {
-			e.receipts = append(e.receipts, clientReceipt{c.receipt, len(e.Values)})
 		}
 	}
 	return e
@@ -291,6 +269,9 @@ func (t *Topic) beginResolving(group []*call) (remain bool) {
 func (t *Topic) settle(group []*call, seq int64, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if seq > 0 {
+		t.last = seq
+	}
 	var again []*call
 	for _, c := range slices.Backward(group) {
 		switch {
@@ -298,9 +279,6 @@ func (t *Topic) settle(group []*call, seq int64, err error) {
 		case err != nil:
 			c.finishLocked(0, err)
 		case seq > 0, len(c.values) == 0:
-			if c.receipt != nil {
-				c.receipt.Rev = t.seen
-			}
 			c.finishLocked(seq, nil)
 		default:
 			c.state, again = queued, append(again, c)

@@ -78,7 +78,7 @@ func delayed(f recipetest.Fault) recipetest.Fault {
 // queue publishes the message "0", whose transaction takes a second. Meanwhile it begins one call for
 // each word, with one message for each letter.
 func (r *rig) queue(words string) (calls []*publication) {
-	r.At("Txn", delayed(recipetest.Pass))
+	r.At(writes, delayed(recipetest.Pass))
 	begin(r.Context(), r.mine, "0")
 	synctest.Wait()
 	for word := range strings.FieldsSeq(words) {
@@ -89,12 +89,12 @@ func (r *rig) queue(words string) (calls []*publication) {
 }
 
 func TestConcurrentCallsAreCombined(t *testing.T) {
-	run(t, "in one transaction", func(r *rig) {
+	runBoth(t, "in one transaction", func(r *rig) {
 		r.equal(results(r.queue("ab c def")...), "3 4 7")
-		r.equal(r.Count("Txn"), 2)
+		r.equal(r.Count(writes), 2)
 		r.expect(topic.FromOldest(), "1:0 2:a 3:b 4:c 5:d 6:e 7:f")
 	})
-	run(t, "up to 100 messages, and no call is split", func(r *rig) {
+	runBoth(t, "up to 100 messages, and no call is split", func(r *rig) {
 		r.equal(results(r.queue(strings.Repeat(strings.Repeat("x", 40)+" ", 3))...), "41 81 121")
 		all, _ := r.collect(topic.FromOldest())
 		r.equal(all[1].Revision, all[80].Revision)
@@ -102,48 +102,43 @@ func TestConcurrentCallsAreCombined(t *testing.T) {
 		r.equal(all[120].Revision, all[81].Revision)
 	})
 	for name, limit := range map[string]topic.Option{"count": topic.WithMaxCount(3), "size": topic.WithMaxBytes(3)} {
-		run(t, "within the limit on "+name, func(r *rig) {
+		runBoth(t, "within the limit on "+name, func(r *rig) {
 			r.equal(results(r.queue("a b c d e f")...), "2 3 4 5 6 7")
-			r.equal(r.Count("put t/tail"), 3)
+			r.equal(r.Count(writes), 3)
 			r.expect(topic.FromOldest(), "5:d 6:e 7:f")
 		}, limit)
 	}
-	run(t, "and regrouped for the inbox, which goes first", func(r *rig) {
-		calls := r.queue(strings.Repeat("abcdefghij ", 5))
-		r.At("Txn", recipetest.Before(func() { r.abandon(`{"version":1,"values":["eA=="]}`) }))
-		r.equal(results(calls...), "12 22 32 42 52")
-		r.equal(r.Count(submitting), 2)
-	})
-	run(t, "in smaller groups if a member has lower limits", func(r *rig) {
+	runBoth(t, "in smaller groups if a member has lower limits", func(r *rig) {
 		calls := r.queue("a b")
-		r.At("Txn", func(func() error) error { return rpctypes.ErrGRPCTooManyOps })
+		r.At(writes, func(func() error) error { return rpctypes.ErrGRPCTooManyOps })
 		r.equal(results(calls...), "2 3")
 		r.Count("")
 		results(r.queue(strings.Repeat("x ", 100))...)
-		r.equal(r.Count("Txn"), 3)
+		r.equal(r.Count(writes), 3)
 	})
 }
 
 func TestFailuresOfCombinedCalls(t *testing.T) {
-	run(t, "after a definite error, each call is tried alone", func(r *rig) {
+	runBoth(t, "after a definite error, each call is tried alone", func(r *rig) {
 		calls := r.queue("a b c")
-		r.At("Txn", recipetest.Deny, recipetest.Pass, recipetest.Deny)
+		r.At(writes, recipetest.Deny, recipetest.Pass, recipetest.Deny)
 		r.equal(results(calls...), "2 denied 3")
 		r.expect(topic.FromOldest(), "1:0 2:a 3:c")
 	})
-	run(t, "a lost response is resolved for all", func(r *rig) {
+	runBoth(t, "a lost response is resolved for all", func(r *rig) {
 		calls := r.queue("a bc")
-		r.At("Txn", recipetest.LoseResponse)
+		r.At(writes, recipetest.LoseResponse)
 		r.equal(results(calls...), "2 4")
 		r.expect(topic.FromOldest(), "1:0 2:a 3:b 4:c")
 	})
-	run(t, "an unknown outcome reaches all", func(r *rig) {
+	runBoth(t, "an unknown outcome reaches all", func(r *rig) {
 		calls := r.queue("a b")
-		r.At("Txn", recipetest.LoseResponse, recipetest.Deny)
+		r.At(writes, recipetest.LoseResponse)
+		r.At("Resolve|Txn", recipetest.Deny)
 		r.equal(results(calls...), "unknown unknown")
 		r.expect(topic.FromOldest(), "1:0 2:a 3:b")
 	})
-	run(t, "an oversized message fails at once, and alone", func(r *rig) {
+	runBoth(t, "an oversized message fails at once, and alone", func(r *rig) {
 		began := time.Now()
 		for _, size := range []int{1600 << 10, 3 << 20, 5 << 20} {
 			large := begin(r.Context(), r.other, strings.Repeat("x", size))
@@ -159,7 +154,7 @@ func TestFailuresOfCombinedCalls(t *testing.T) {
 
 func TestCanceledCallAmongOthers(t *testing.T) {
 	const duringSecondWrite = 1500 * time.Millisecond
-	run(t, "does not block an idle Topic", func(r *rig) {
+	runBoth(t, "does not block an idle Topic", func(r *rig) {
 		ctx, cancel := context.WithCancel(r.Context())
 		cancel()
 		r.equal(results(begin(ctx, r.mine, "a")), "canceled")
@@ -167,30 +162,30 @@ func TestCanceledCallAmongOthers(t *testing.T) {
 		defer cancel()
 		r.equal(results(begin(ctx, r.mine, "b")), "1")
 	})
-	run(t, "leaves the queue at once", func(r *rig) {
+	runBoth(t, "leaves the queue at once", func(r *rig) {
 		calls, began := r.queue("a b c"), time.Now()
 		calls[1].cancel()
 		r.equal(results(calls[1]), "canceled")
 		r.equal(time.Since(began), time.Duration(0))
 		r.equal(results(calls...), "2 canceled 3")
 	})
-	run(t, "gets its number if the write ends soon", func(r *rig) {
+	runBoth(t, "gets its number if the write ends soon", func(r *rig) {
 		calls := r.queue("a b")
-		r.At("Txn", recipetest.Before(calls[0].cancel))
+		r.At(writes, recipetest.Before(calls[0].cancel))
 		r.equal(results(calls...), "2 3")
 	})
-	run(t, "joins no later attempt", func(r *rig) {
+	runHeld(t, "joins no later attempt", func(r *rig) {
 		calls := r.queue("a b c")
-		r.At("Txn", recipetest.Before(func() {
+		r.At(writes, recipetest.Before(func() {
 			calls[0].cancel()
 			r.publish("x")
 		}))
 		r.equal(results(calls...), "canceled 3 4")
 		r.expect(topic.FromOldest(), "1:0 2:x 3:b 4:c")
 	})
-	run(t, "does not end the write for the others, and may reuse its values", func(r *rig) {
+	runHeld(t, "does not end the write for the others, and may reuse its values", func(r *rig) {
 		calls := r.queue("a b c")
-		r.At("Txn", delayed(recipetest.LoseRequest), delayed(recipetest.LoseRequest))
+		r.At(writes, delayed(recipetest.LoseRequest), delayed(recipetest.LoseRequest))
 		pass(duringSecondWrite)
 		calls[0].cancel()
 		r.equal(results(calls[0]), "unknown")
@@ -199,10 +194,10 @@ func TestCanceledCallAmongOthers(t *testing.T) {
 		r.equal(results(calls...), "unknown 3 4")
 		r.expect(topic.FromOldest(), "1:0 2:a 3:b 4:c")
 	})
-	run(t, "learns that a rejected write was not executed", func(r *rig) {
+	runBoth(t, "learns that a rejected write was not executed", func(r *rig) {
 		calls := r.queue("a b")
 		for range 10 {
-			r.At("Txn", recipetest.Busy)
+			r.At(writes, recipetest.Busy)
 		}
 		pass(time.Second)
 		calls[0].cancel()
@@ -210,20 +205,26 @@ func TestCanceledCallAmongOthers(t *testing.T) {
 		r.ClearFaults()
 		r.equal(results(calls[1]), "2")
 	})
-	run(t, "is withdrawn from the inbox without the others", func(r *rig) {
+	run(t, "is fenced off without the others", func(r *rig) {
 		calls := r.queue("a b")
-		r.At("Txn", recipetest.Before(func() { r.abandon("unreadable") }))
-		r.At(submitting, recipetest.After(recipetest.Pass, calls[0].cancel))
+		r.At(writes, delayed(recipetest.Pass))
+		pass(duringSecondWrite)
+		calls[0].cancel()
 		r.equal(results(calls...), "canceled 2")
 		r.expect(topic.FromOldest(), "1:0 2:b")
 	})
-	run(t, "leaves the others to finish a slow withdrawal", func(r *rig) {
+	run(t, "leaves the others to finish a slow resolution, and may reuse its values", func(r *rig) {
 		calls := r.queue("a b")
-		r.At("Txn", recipetest.Before(func() { r.abandon("unreadable") }))
-		r.At(submitting, recipetest.After(recipetest.Pass, calls[0].cancel))
-		r.At("LeaseRevoke", delayed(delayed(recipetest.LoseRequest)))
-		r.equal(results(calls...), "unknown 2")
-		r.expect(topic.FromOldest(), "1:0 2:b")
+		r.At(writes, recipetest.After(recipetest.Pass, func() {
+			calls[0].cancel()
+			<-time.After(time.Second)
+		}))
+		r.At("Resolve", delayed(recipetest.LoseRequest), delayed(recipetest.Pass))
+		r.equal(results(calls[0]), "unknown")
+		r.is(calls[0].err, context.Canceled)
+		calls[0].values[0][0] = '!'
+		r.equal(results(calls[1]), "3")
+		r.expect(topic.FromOldest(), "1:0 2:a 3:b")
 	})
 }
 
@@ -271,12 +272,12 @@ func TestCallsOfDifferentUsersAreNotCombined(t *testing.T) {
 				defer c.Close()
 
 				to, writer, reader := topic.New(c, "t"), as("writer"), as("reader")
-				var writes, reads []*publication
+				var puts, reads []*publication
 				for range 50 {
-					writes, reads = append(writes, begin(writer, to, "w")), append(reads, begin(reader, to, "r"))
+					puts, reads = append(puts, begin(writer, to, "w")), append(reads, begin(reader, to, "r"))
 				}
 				r.equal(strings.Count(results(reads...), "denied"), 50)
-				results(writes...)
+				results(puts...)
 				r.equal(r.count("t/log/"), int64(50))
 			})
 		})

@@ -40,7 +40,7 @@
 // # Retention
 //
 // Each message is a key, so compaction loses no messages. Publishers enforce [WithMaxCount] and
-// [WithMaxBytes] in the transaction that publishes. The server enforces [WithMaxAge] through leases
+// [WithMaxBytes] in the write that publishes. The server enforces [WithMaxAge] through leases
 // that are never renewed. Without a limit, all messages stay in the store's memory until
 // [Topic.Trim] deletes them. A subscriber that is behind can still get a trimmed message until the
 // store's next compaction.
@@ -51,29 +51,26 @@
 // # Cost
 //
 // A subscriber needs one watch. It reads keys only if it starts with the oldest message or falls
-// behind a compaction. A publication has up to 100 messages and takes one transaction. When
-// publishers compete, a member appends the publications of many in one transaction, provided that
-// at least four fifths of them have the same user and limits. For the others, one of the publishers
-// does that, which is slower. A member combines publications of up to 256 KiB, and a publisher those
-// of up to 30 messages and 16 KiB. A larger one is retried until it succeeds.
+// behind a compaction. A publication has up to 100 messages and takes one write, in which the store
+// numbers and trims. Publishers therefore do not conflict, whatever their users and limits.
 //
-// A member leaves up to two small keys for each competing publisher, for ten seconds. They count
-// against a prefix quota, and a publisher that reaches the quota deletes them.
+// The Publish calls that arrive while a Topic is writing share its next write. Each still succeeds
+// or fails by itself. Calls are not combined if their contexts can select different users, through
+// gRPC metadata or a token source.
 //
-// The Publish calls that arrive while a Topic is writing share its next transaction. Each still
-// succeeds or fails by itself. Calls are not combined if their contexts can select different users,
-// through gRPC metadata or a token source.
-//
-// Trimming other publishers' messages takes one more request. If those publishers have
-// other limits, it may also read the messages, up to the size limit.
+// With etcd, and below feature level 6, a publication is a transaction that fails if another came
+// first. Competing publishers then back off, and are much slower. Trimming other publishers'
+// messages takes one more request, and may read the messages, up to the size limit.
 //
 // # Failures
 //
 //   - If the response to a Publish is lost, Publish determines the outcome, so a message is neither
-//     lost nor duplicated.
-//   - If the member that combines publications stops responding, competing publishers stall for
-//     about 0.4 s, or for the time of a dozen writes if that is longer, and then continue without
-//     it. Those whose own connection goes to that member also wait for their client to fail over.
+//     lost nor duplicated. It returns sdk.ErrUnknownOutcome only if it cannot ask the cluster, or
+//     if messages have since been both trimmed and compacted. A conditional write can also stay in
+//     doubt when the store is full, or when the topic does not exist yet and its quota is full.
+//   - If its context ends during a write, Publish may take 0.2 s longer to learn the outcome, or
+//     1.2 s while others publish.
+//   - A publisher leaves a frozen member after about 3 s. A conditional write waits for its timeout.
 //   - If a member or the connection is lost, a subscription continues on another member without
 //     gaps or duplicates. Subscribe, Save and Consume wait through an outage.
 //   - If the topic is deleted, its numbers start again at 1. If `muster ctl undo` brings it back,
@@ -86,5 +83,6 @@
 // # Concurrency
 //
 // A Topic is safe for concurrent use. A subscription runs in the goroutine that ranges over it and
-// releases its resources when the loop ends.
+// releases its resources when the loop ends. A publisher closes its stream after a second without
+// calls, so a Topic needs no closing.
 package topic

@@ -107,12 +107,12 @@ func (t *Topic) countMessages(ctx context.Context) (oldest, count int64, err err
 // reaches e's size limit, so its cost does not depend on how oversized the topic is.
 func (t *Topic) measure(ctx context.Context, e entry, from mark) error {
 	unused := func(offset int64) int64 { return e.MaxBytes - e.size() - (t.tail.Bytes - offset) }
-	marks, first := []mark{from}, mark{max(t.tail.Cut, 1), from.Bytes}
+	marks, first := []mark{from}, mark{Seq: max(t.tail.Cut, 1), Bytes: from.Bytes}
 	for m, err := range t.readBackward(ctx, from.Seq) {
 		if err != nil {
 			return err
 		}
-		last, after := marks[len(marks)-1], mark{m.Seq + 1, first.Bytes}
+		last, after := marks[len(marks)-1], mark{Seq: m.Seq + 1, Bytes: first.Bytes}
 		first.Bytes -= int64(len(m.Value))
 
 		// Only one mark goes within the slack of the limit, as far from the limit as possible. The

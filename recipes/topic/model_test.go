@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/simbug"
-	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
@@ -201,10 +200,10 @@ func (f *feed) step(t *testing.T, h *modeltest.History, s modeltest.Step) error 
 	return nil
 }
 
-func playTopic(t *testing.T, h *modeltest.History) (err error) {
+func playTopic(t *testing.T, h *modeltest.History, held bool) (err error) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		c := membertest.Open(t).Client(t)
+		c := openMember(t, held).Client(t)
 		f := &feed{client: c, topic: topic.New(c, "news", topic.WithMaxCount(kept))}
 		for s, ok := h.Next(); ok; s, ok = h.Next() {
 			if err = f.step(t, h, s); err != nil {
@@ -227,5 +226,8 @@ func playTopic(t *testing.T, h *modeltest.History) (err error) {
 }
 
 func TestSubscribersMatchTheModel(t *testing.T) {
-	modeltest.Check(t, modeltest.Size{Steps: 60, Runs: 15}, playTopic, simbug.GapUntold, simbug.CursorCutsBatch)
+	onBothRoutes(t, func(t *testing.T, held bool) {
+		play := func(t *testing.T, h *modeltest.History) error { return playTopic(t, h, held) }
+		modeltest.Check(t, modeltest.Size{Steps: 60, Runs: 15}, play, simbug.GapUntold, simbug.CursorCutsBatch)
+	})
 }

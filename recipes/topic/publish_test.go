@@ -8,64 +8,22 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/recipes/internal/recipetest"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
 )
 
-func TestPublishResolvesUnknownOutcome(t *testing.T) {
-	for _, tc := range []struct {
-		name      string
-		fault     recipetest.Fault
-		meanwhile string
-		seq       int64
-		err       error
-		log       string
-	}{
-		{"answer lost", recipetest.LoseResponse, "", 3, nil, "1:a 2:b 3:c 4:d"},
-		{"answer lost, another follows", recipetest.LoseResponse, "x", 3, nil, "1:a 2:b 3:c 4:x 5:d"},
-		{"answer lost, trimmed", recipetest.LoseResponse, "xy", 0, sdk.ErrUnknownOutcome, "1:a 2:b 3:c 4:x 5:y 6:d"},
-		{"request lost", recipetest.LoseRequest, "", 3, nil, "1:a 2:b 3:c 4:d"},
-		{"request lost, another takes the place", recipetest.LoseRequest, "x", 4, nil, "1:a 2:x 3:b 4:c 5:d"},
-		{"busy, the place is trimmed", recipetest.Busy, "xy zz", 7, nil, "1:a 2:x 3:y 4:z 5:z 6:b 7:c 8:d"},
-		{"the lease has ended", recipetest.LeaseGone, "", 3, nil, "1:a 2:b 3:c 4:d"},
-		{"denied", recipetest.Deny, "", 0, sdk.ErrPermissionDenied, "1:a 2:d"},
-	} {
-		run(t, tc.name, func(r *rig) {
-			publish(r.T, r.mine, "a")
-			r.At("Txn", recipetest.After(tc.fault, func() { r.publish(tc.meanwhile) }))
-			seq, err := r.mine.Publish(r.Context(), []byte("b"), []byte("c"))
-			r.is(err, tc.err)
-			r.equal(seq, tc.seq)
-			publish(r.T, r.mine, "d")
-			r.expect(topic.FromRevision(1), tc.log)
-		}, topic.WithMaxCount(3), topic.WithMaxAge(time.Hour))
-	}
-	run(t, "answer lost, then the topic is deleted", func(r *rig) {
-		r.At("Txn", recipetest.LoseResponse)
-		publish(r.T, r.mine, "a")
-		r.remove("t/")
-		r.equal(publish(r.T, r.mine, "b"), int64(1))
-	})
-	run(t, "request lost, and the recreated topic is as long", func(r *rig) {
-		publish(r.T, r.mine, "a")
-		r.remove("t/")
-		r.publish("x")
-		r.At("Txn", recipetest.LoseRequest)
-		r.equal(publish(r.T, r.mine, "b"), int64(2))
-	})
-}
-
 func TestPublish(t *testing.T) {
-	run(t, "takes one call for up to 100 messages", func(r *rig) {
+	runBoth(t, "takes one call for up to 100 messages", func(r *rig) {
 		for _, n := range []int{0, 100, 1, 0} {
 			publish(r.T, r.mine, make([]string, n)...)
-			r.equal(r.Count("Txn|Lease"), min(n, 1))
+			r.equal(r.Count("Append|Txn|Lease"), min(n, 1))
 		}
 		_, err := r.mine.Publish(r.Context(), make([][]byte, 101)...)
 		r.is(err, topic.ErrTooMany)
 	})
-	run(t, "waits for its turn no longer than its context lasts", func(r *rig) {
-		r.At("Txn", recipetest.Before(func() {
+	runBoth(t, "waits for its turn no longer than its context lasts", func(r *rig) {
+		r.At(writes, recipetest.Before(func() {
 			for range 2 {
 				ctx, cancel := context.WithTimeout(r.Context(), time.Second)
 				_, err := r.mine.Publish(ctx, nil)
@@ -75,18 +33,26 @@ func TestPublish(t *testing.T) {
 		}))
 		r.equal(publish(r.T, r.mine, "a"), int64(1))
 	})
-	run(t, "fails without a lease or a tail that it can read", func(r *rig) {
+	runBoth(t, "ignores the keys of an earlier release's inbox", func(r *rig) {
+		r.set("t/inbox/0", `{"version":1,"values":["eA=="]}`)
+		r.set("t/receipts/0", "7")
+		began := time.Now()
+		r.equal(publish(r.T, r.mine, "a"), int64(1))
+		r.equal(time.Since(began), time.Duration(0))
+		r.expect(topic.FromOldest(), "1:a")
+	})
+	runBoth(t, "fails without a lease or a tail that it can read", func(r *rig) {
 		r.At("LeaseGrant", recipetest.Deny)
 		_, err := r.mine.Publish(r.Context(), nil)
 		r.is(err, sdk.ErrPermissionDenied)
 		r.set("t/tail", "?")
 		_, err = r.mine.Publish(r.Context(), nil)
-		r.equal(err != nil, true)
+		r.is(err, waitqueue.ErrUnrelated)
 	}, topic.WithMaxAge(time.Hour))
 }
 
 func TestMessagesAreKeptForTheirAgeAndATenth(t *testing.T) {
-	run(t, "each batch from its own time on", func(r *rig) {
+	runBoth(t, "each batch from its own time on", func(r *rig) {
 		r.publish("ab")
 		pass(10 * time.Second)
 		r.publish("c")
@@ -113,7 +79,7 @@ func TestTighterLimitDecidesRetention(t *testing.T) {
 		{"a long message after a short one", 0, 80, [][]int{{5}, {79}, {1}}, []int64{1, 1, 2}},
 		{"both", 2, 80, [][]int{{10}, {10}, {10}, {75}, {1}, {1}}, []int64{1, 2, 2, 1, 2, 2}},
 	} {
-		run(t, tc.name, func(r *rig) {
+		runBoth(t, tc.name, func(r *rig) {
 			var kept []int64
 			for i, sizes := range tc.batches {
 				var values []string
@@ -133,7 +99,7 @@ func TestTighterLimitDecidesRetention(t *testing.T) {
 }
 
 func TestTheTailIsStoredAsOtherReleasesReadIt(t *testing.T) {
-	run(t, "with a mark for each eighth of the bound", func(r *rig) {
+	runHeld(t, "with a mark for each eighth of the bound", func(r *rig) {
 		r.publish("a b c d")
 		tail, err := r.store.Get(r.Context(), "t/tail")
 		r.is(err, nil)

@@ -1,9 +1,11 @@
 package topic_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,7 +16,9 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/core/node/restore"
+	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
@@ -22,7 +26,8 @@ import (
 
 // publishers is the model of a topic's publishers: every call that they have made.
 type publishers struct {
-	*site
+	*rig
+	network  membertest.Network
 	programs []*topic.Topic
 	calls    []*publication
 }
@@ -30,7 +35,7 @@ type publishers struct {
 // begin starts a call, whose messages have the values "CALL/INDEX".
 func (p *publishers) begin(h *modeltest.History, program, messages int) {
 	ctx := p.Context()
-	if program == 0 { // it uses only the inbox, as it does with etcd
+	if program == 0 { // it keeps no stream, as in the HTTP API
 		ctx = metadata.AppendToOutgoingContext(ctx, "k", "v")
 	}
 	var values []string
@@ -73,8 +78,8 @@ func (p *publishers) step(h *modeltest.History, s modeltest.Step) {
 			recipetest.Pass, recipetest.LoseRequest, recipetest.LoseResponse, recipetest.Busy, recipetest.Deny,
 		}
 		i, delay := int(s[1])%len(faults), time.Duration(s[2])*2*time.Millisecond
-		h.Logf("a transaction of the member gets fault %d and takes %v", i, 2*delay)
-		p.At("Txn", func(send func() error) error {
+		h.Logf("a write of program 2 gets fault %d and takes %v", i, 2*delay)
+		p.At(writes+"|Resolve", func(send func() error) error {
 			<-time.After(delay)
 			defer func() { <-time.After(delay) }()
 			return faults[i](send)
@@ -126,18 +131,42 @@ func (p *publishers) check() error {
 		if !slices.Equal(got, want) {
 			return fmt.Errorf("call %d returned %d and %w, but its messages have the numbers %v", i, c.seq, c.err, got)
 		}
-		if c.err != nil && !errors.Is(c.err, context.Canceled) && !sdk.IsTransient(c.err) {
+		if c.err != nil && !errors.Is(c.err, context.Canceled) && !sdk.IsTransient(c.err) &&
+			!errors.Is(c.err, sdk.ErrPermissionDenied) {
 			return fmt.Errorf("call %d failed: %w", i, c.err)
 		}
 	}
 	return nil
 }
 
-func playPublishers(t *testing.T, h *modeltest.History) (err error) {
+// connect opens the programs. The requests of program 2 get faults, and program 3 makes only conditional
+// writes, as it does behind an older agent.
+func (p *publishers) connect() {
+	for i := range 4 {
+		addr := fmt.Sprintf("p%d:1", i)
+		p.network.Set(addr, p.member)
+		var c *sdk.Client
+		if i < 2 {
+			c = must.Get(sdk.Open(p.Context(), sdk.Config{Endpoints: []string{addr}, Dial: p.network.Dial}))
+			p.Cleanup(func() { c.Close() })
+		} else {
+			var wire *recipetest.Wire
+			c, wire = recipetest.Wired(p.T, func(ctx context.Context, _ string) (net.Conn, error) {
+				return p.network.Dial(ctx, addr)
+			})
+			wire.NoAppend.Store(i == 3)
+			p.Wire = cmp.Or(p.Wire, wire)
+		}
+		p.programs = append(p.programs, topic.New(c, "t"))
+	}
+}
+
+func playPublishers(t *testing.T, h *modeltest.History, held bool) (err error) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		p := &publishers{site: openSite(t)}
-		p.programs = p.compete(4)
+		m := openMember(t, held)
+		p := &publishers{rig: &rig{T: t, member: m, store: m.Client(t)}}
+		p.connect()
 		for s, ok := h.Next(); ok; s, ok = h.Next() {
 			p.step(h, s)
 			pass(time.Duration(s[3]%64) * time.Millisecond)
@@ -151,5 +180,8 @@ func playPublishers(t *testing.T, h *modeltest.History) (err error) {
 }
 
 func TestPublishersMatchTheModel(t *testing.T) {
-	modeltest.Check(t, modeltest.Size{Steps: 60, Runs: 15}, playPublishers)
+	onBothRoutes(t, func(t *testing.T, held bool) {
+		play := func(t *testing.T, h *modeltest.History) error { return playPublishers(t, h, held) }
+		modeltest.Check(t, modeltest.Size{Steps: 60, Runs: 15}, play)
+	})
 }

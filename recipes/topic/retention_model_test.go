@@ -2,16 +2,14 @@ package topic_test
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/protocol/sequence"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
-	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
 )
@@ -30,11 +28,12 @@ func dropMarks(ctx context.Context, c *sdk.Client) error {
 		return err
 	}
 
-	var tail struct{ Seq, Bytes, Cut int64 }
-	if err := json.Unmarshal(kv.Value, &tail); err != nil {
+	tail, err := sequence.ParseTail(kv.Value)
+	if err != nil {
 		return err
 	}
-	_, err = c.Put(ctx, kv.Key, must.Get(json.Marshal(tail)))
+	tail.Marks = nil
+	_, err = c.Put(ctx, kv.Key, tail.AppendTo(nil))
 	return err
 }
 
@@ -113,8 +112,8 @@ func (p *publisher) step(r *rig, h *modeltest.History, s modeltest.Step) error {
 		h.Logf("messages expire")
 		pass(shortAge + 5*time.Second)
 	case 6:
-		h.Logf("publishers must use the inbox")
-		r.abandon("unreadable")
+		h.Logf("an earlier release leaves an entry in its inbox")
+		r.set("t/inbox/0", `{"version":1,"values":["eA=="]}`)
 	case 7:
 		h.Logf("the topic is deleted")
 		r.remove("t/")
@@ -128,10 +127,12 @@ func (p *publisher) step(r *rig, h *modeltest.History, s modeltest.Step) error {
 	return nil
 }
 
-func TestRetentionMatchesTheModel(t *testing.T) {
+func TestRetentionMatchesTheModel(t *testing.T) { onBothRoutes(t, checkRetention) }
+
+func checkRetention(t *testing.T, held bool) {
 	modeltest.Check(t, modeltest.Size{Steps: 60, Runs: 15}, func(t *testing.T, h *modeltest.History) (err error) {
 		synctest.Test(t, func(t *testing.T) {
-			r := &rig{T: t, store: membertest.Open(t).Client(t)}
+			r := &rig{T: t, store: openMember(t, held).Client(t)}
 			var all [3]publisher
 			for s, ok := h.Next(); ok; s, ok = h.Next() {
 				p := &all[s[1]%3]

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/recipes/topic"
@@ -19,19 +20,58 @@ import (
 type rig struct {
 	*testing.T
 	*recipetest.Wire
+	member      *membertest.Member
+	held        bool // the feature level is too low for appending
 	store       *sdk.Client
 	mine, other *topic.Topic
 }
 
-func run(t *testing.T, name string, test func(*rig), opts ...topic.Option) {
+// writes matches the requests that publish, on both routes.
+const writes = "^Append|put t/log/"
+
+func openMember(t *testing.T, held bool) *membertest.Member {
+	m := membertest.Open(t)
+	if held {
+		m.ReplaceAtLevel(t, machine.AppendSince-1)
+	}
+	return m
+}
+
+func runOn(t *testing.T, held bool, name string, test func(*rig), opts ...topic.Option) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			m := membertest.Open(t)
+			m := openMember(t, held)
 			store := m.Client(t)
 			c, wire := recipetest.Wired(t, m.Dial)
-			test(&rig{t, wire, store, topic.New(c, "t", opts...), topic.New(store, "t", opts...)})
+			test(&rig{t, wire, m, held, store, topic.New(c, "t", opts...), topic.New(store, "t", opts...)})
 		})
 	})
+}
+
+func run(t *testing.T, name string, test func(*rig), opts ...topic.Option) {
+	runOn(t, false, name, test, opts...)
+}
+
+// runHeld runs a test of the conditional write.
+func runHeld(t *testing.T, name string, test func(*rig), opts ...topic.Option) {
+	runOn(t, true, name+", at a held level", test, opts...)
+}
+
+func runBoth(t *testing.T, name string, test func(*rig), opts ...topic.Option) {
+	run(t, name, test, opts...)
+	runHeld(t, name, test, opts...)
+}
+
+// onBothRoutes runs a subtest at the current feature level, and one at a held level.
+func onBothRoutes(t *testing.T, test func(t *testing.T, held bool)) {
+	t.Run("append", func(t *testing.T) { test(t, false) })
+	t.Run("conditional write", func(t *testing.T) { test(t, true) })
+}
+
+func (r *rig) count(prefix string) int64 {
+	res, err := r.store.Get(r.Context(), prefix, sdk.WithPrefix(), sdk.WithCountOnly())
+	r.is(err, nil)
+	return res.Count
 }
 
 func pass(d time.Duration) {

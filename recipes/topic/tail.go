@@ -1,45 +1,31 @@
 package topic
 
 import (
-	"encoding/json"
 	"fmt"
 	"slices"
 
+	"github.com/musterhq/muster/internal/protocol/sequence"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
-// A tail describes the end of the topic's log. Every publisher updates it with a compare-and-swap,
-// which puts all messages in a single order.
-type tail struct {
-	Seq int64 `json:"seq"`
-	// Bytes is the total size of all messages ever published.
-	Bytes int64 `json:"bytes"`
-	// Cut is the sequence number of the first message that remains after trimming by count and
-	// size.
-	Cut int64 `json:"cut"`
-	// Marks records the offsets of some messages, in order, so that the topic can be trimmed by
-	// size without reading the messages. Each publisher spaces them for its own limit. One without
-	// a size limit adds none.
-	Marks []mark `json:"marks,omitempty"`
-}
+// A tail describes the end of the topic's log. Its methods plan a conditional write.
+type tail sequence.Tail
 
-// A mark is a position at which the log can be cut. The messages from Seq onward have a total size
-// of tail.Bytes - Bytes, or less if some are gone.
-type mark struct {
-	Seq   int64 `json:"seq"`
-	Bytes int64 `json:"bytes"`
-}
+// A mark is a position at which the log can be cut without reading the messages. Each publisher
+// spaces its marks for its own size limit, and the store's append leaves at most one.
+type mark = sequence.Mark
 
-func parseTail(kv sdk.KV) (l tail, err error) {
-	if err := json.Unmarshal(kv.Value, &l); err != nil {
-		return l, fmt.Errorf("%w: %q holds %q: %w", waitqueue.ErrUnrelated, kv.Key, kv.Value, err)
+func parseTail(kv sdk.KV) (tail, error) {
+	l, err := sequence.ParseTail(kv.Value)
+	if err != nil {
+		err = fmt.Errorf("%w: %q holds %.100q, which is not a topic's tail", waitqueue.ErrUnrelated, kv.Key, kv.Value)
 	}
-	return l, nil
+	return tail(l), err
 }
 
 // end returns the position of the next message.
-func (l tail) end() mark { return mark{l.Seq + 1, l.Bytes} }
+func (l tail) end() mark { return mark{Seq: l.Seq + 1, Bytes: l.Bytes} }
 
 // marksAfter returns the marks of the messages after seq.
 func (l tail) marksAfter(seq int64) []mark {
@@ -108,7 +94,7 @@ func (l tail) findSizeCut(e entry) (mark, cutKind) {
 func (l tail) extendMarks(e entry) []mark {
 	marks, at := slices.Clone(l.Marks), l.end()
 	for _, v := range e.Values {
-		after := mark{at.Seq + 1, at.Bytes + int64(len(v))}
+		after := mark{Seq: at.Seq + 1, Bytes: at.Bytes + int64(len(v))}
 		if last := marks[len(marks)-1]; last.Seq < at.Seq && after.Bytes-last.Bytes > e.slack() {
 			marks = append(marks, at)
 		}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/option"
-	"github.com/musterhq/muster/internal/client/dispatch"
+	"github.com/musterhq/muster/internal/protocol/sequence"
 	"github.com/musterhq/muster/recipes/internal/expiry"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
@@ -23,7 +23,7 @@ var (
 
 // An Option configures a Topic. Each publisher applies its own limits when it publishes.
 // Subscribers need none.
-type Option option.Of[Topic, *dispatch.Publisher]
+type Option option.Of[Topic, struct{}]
 
 // WithMaxCount keeps the last n messages.
 func WithMaxCount(n int64) Option {
@@ -47,13 +47,11 @@ func WithMaxAge(d time.Duration) Option {
 //	NAME/tail            the last sequence number and the state of trimming
 //	NAME/cursors/CURSOR  a subscriber's position: SEQ REVISION
 //	NAME/turns/CURSOR/   the wait queue of the cursor's callers of Consume
-//	NAME/inbox/ID        messages of a competing publisher that have no numbers yet
-//	NAME/receipts/ID     briefly, the number that a competing publisher's messages were given
+//	NAME/fence           empty; a publisher writes it to end a request whose response was lost
 type Topic struct {
 	client *sdk.Client
 	prefix string // the topic's name, followed by a slash
 	leases *expiry.Leases
-	member *dispatch.Client
 
 	maxCount, maxBytes int64
 	maxAge             time.Duration
@@ -65,6 +63,15 @@ type Topic struct {
 	}
 
 	// Only the writer uses the fields below; see combine.go.
+	last          int64 // the last message that this Topic has published
+	groupHalvings int   // how many times the size of a group was halved after a rejection
+
+	stream      *stream // nil unless one is idle, or has been
+	position    position
+	hasRivals   bool      // someone else has published between this Topic's last two appends
+	unsupported time.Time // when the store said that it cannot append; zero if it should be asked
+
+	// The state of conditional writes.
 	tail tail   // the end of the log, as last seen
 	mod  int64  // mod revision of the key that stores the field tail
 	raw  []byte // the field tail as it is stored, or nil if it is not in the store
@@ -74,29 +81,13 @@ type Topic struct {
 	tailHistory string // history ID of that read
 	foreign     int64  // the last message that may be another publisher's
 	survey      survey
-
-	halvings      int       // how many times the transaction size was halved after a rejection
-	groupHalvings int       // the same for the size of a group of calls
-	contended     time.Time // when a conflict with another writer was last seen
-	lease         int64     // lease for inbox entries; 0 if there is none
-	granted       time.Time
-	writeTime     time.Duration // how long it took to grant that lease
-
-	history   string // history ID at the last attempt
-	delegated int64  // the last message that a member published for this Topic
-	asMember  memberState
 }
 
 // New returns the topic with the given name. It sends no request. A trailing slash in name is
 // ignored.
 func New(c *sdk.Client, name string, opts ...Option) *Topic {
 	t := &Topic{client: c, prefix: strings.TrimSuffix(name, "/") + "/", leases: expiry.New(c)}
-	if publisher := option.Apply(t, opts); publisher != nil {
-		*publisher = t.publish
-	}
-	t.member = dispatch.NewTopicClient(c, dispatch.TopicSpec{
-		Prefix: t.prefix, MaxCount: t.maxCount, MaxBytes: t.maxBytes, MaxAge: t.maxAge,
-	})
+	option.Apply(t, opts)
 	return t
 }
 
@@ -125,12 +116,14 @@ type Message struct {
 }
 
 // log returns the key of the message with sequence number seq, without the nonce at its end.
-func (t *Topic) log(seq int64) string { return fmt.Sprintf("%slog/%016x", t.prefix, seq) }
+func (t *Topic) log(seq int64) string { return string(sequence.AppendBound(nil, t.prefix, seq)) }
 
 // key returns the key of a message. The nonce lets a publisher recognize its own message.
-func (t *Topic) key(seq int64, nonce uint32) string { return fmt.Sprintf("%s-%08x", t.log(seq), nonce) }
+func (t *Topic) key(seq int64, nonce uint32) string {
+	return string(sequence.AppendKey(nil, t.prefix, seq, nonce))
+}
 
-func (t *Topic) logPrefix() string { return t.prefix + "log/" }
+func (t *Topic) logPrefix() string { return sequence.LogPrefix(t.prefix) }
 
 func (t *Topic) parseMessage(kv sdk.KV) (Message, error) {
 	m := Message{Revision: kv.CreateRevision, Value: kv.Value}

@@ -33,7 +33,6 @@ func TestTopic(t *testing.T) {
 			{"compaction alone loses nothing", compaction},
 			{"a topic that was deleted restarts for its subscribers", recreated},
 			{"a cursor ahead of the store is rejected", ahead},
-			{"the signal to a dead publisher expires with its entry", deadSuccessor},
 		} {
 			t.Run(tc.name, func(t *testing.T) { tc.test(t, c) })
 		}
@@ -281,32 +280,4 @@ func lostAnswers(t *testing.T, cluster *mustertest.Cluster) {
 			}
 		}
 	}
-}
-
-func deadSuccessor(t *testing.T, c *sdk.Client) {
-	lease := recipetest.Session(t, c).Lease()
-	// No other publisher moves an entry that it cannot decode, so this one stays in the inbox.
-	if _, err := c.Put(t.Context(), "dead/inbox/z", []byte("?"), sdk.WithLease(lease)); err != nil {
-		t.Fatal(err)
-	}
-	// Publishers use the inbox only after conflicts, so they compete until one of them does.
-	publishers := []*topic.Topic{topic.New(c, "dead"), topic.New(c, "dead"), topic.New(c, "dead"), topic.New(c, "dead")}
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline) && !t.Failed(); {
-		var wg sync.WaitGroup
-		for _, to := range publishers {
-			wg.Go(func() { publish(t, to, "m") })
-		}
-		wg.Wait()
-		r, err := c.Get(t.Context(), "dead/receipts/z")
-		if err != nil {
-			t.Fatal(err)
-		}
-		if signal, ok := r.First(); ok {
-			if signal.Lease != lease {
-				t.Errorf("the signal has the lease %x, want %x", signal.Lease, lease)
-			}
-			return
-		}
-	}
-	t.Error("no publisher signalled the owner of the remaining entry")
 }

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/musterhq/muster/internal/base/lazyregexp"
+	"github.com/musterhq/muster/internal/protocol/sequence"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
@@ -13,9 +13,6 @@ import (
 
 // trimPageSize is the number of messages that Trim deletes in one transaction.
 const trimPageSize = 10_000
-
-// messageName matches the part of a message's key that follows the log's prefix.
-var messageName = lazyregexp.New(`^[0-9a-f]{16}-[0-9a-f]{8}$`)
 
 // Trim deletes all but the newest keep messages, and returns how many it deleted. It ignores
 // messages that are published meanwhile, and fails if the topic does not exist. Cursors stay, and
@@ -50,7 +47,7 @@ func (t *Topic) Trim(ctx context.Context, keep int64) (deleted int64, err error)
 			return deleted, t.describe(err)
 		}
 		for _, kv := range page.KVs {
-			if !messageName.MatchString(kv.Key[len(t.logPrefix()):]) {
+			if _, _, ok := sequence.ParseKey(t.prefix, kv.Key); !ok {
 				return deleted, t.describe(fmt.Errorf("%w: %q is not a message", waitqueue.ErrUnrelated, kv.Key))
 			}
 		}

@@ -12,7 +12,6 @@ import (
 	"github.com/musterhq/muster/cmd/internal/inspect"
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/server"
-	"github.com/musterhq/muster/internal/base/option"
 	"github.com/musterhq/muster/internal/client/dispatch"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
@@ -21,7 +20,6 @@ import (
 	"github.com/musterhq/muster/recipes/rpc"
 	electiongw "github.com/musterhq/muster/recipes/rpc/v3electionpb/gw"
 	lockgw "github.com/musterhq/muster/recipes/rpc/v3lockpb/gw"
-	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -62,7 +60,7 @@ func mountRecipes(cfg *server.Config) {
 	cfg.Services = append(cfg.Services, func(r grpc.ServiceRegistrar) {
 		rpc.Register(waiters.registrar(r), await)
 		dispatch.Register(r, dispatch.Config{
-			Client: await, Caller: func(ctx context.Context) any { return access.From(ctx) }, Topic: newPublisher,
+			Client: await, Caller: func(ctx context.Context) any { return access.From(ctx) },
 		})
 	})
 	cfg.Gateway = append(cfg.Gateway, lockgw.RegisterLockHandler, electiongw.RegisterElectionHandler)
@@ -93,12 +91,6 @@ func mountRecipes(cfg *server.Config) {
 		}
 		return client.Close()
 	})
-}
-
-func newPublisher(c *sdk.Client, s dispatch.TopicSpec) (p dispatch.Publisher) {
-	topic.New(c, s.Prefix, option.Internal[topic.Option](&p),
-		topic.WithMaxCount(s.MaxCount), topic.WithMaxBytes(s.MaxBytes), topic.WithMaxAge(s.MaxAge))
-	return p
 }
 
 // serveRecipes serves the recipes over HTTP until ctx ends.

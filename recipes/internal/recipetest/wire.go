@@ -16,9 +16,11 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/types/known/emptypb"
 
@@ -30,11 +32,16 @@ import (
 
 // A Wire is an in-memory proxy that injects faults between a client and its member. Regular
 // expressions select the calls, by matching lines such as "Txn del KEY put KEY get KEY", "Range
-// KEY", "Watch KEY" or "LeaseGrant".
+// KEY", "Watch KEY" or "LeaseGrant". Each request on the stream of a sequence counts as a call:
+// "Append PREFIX", or "Position PREFIX" if it has no values.
 type Wire struct {
 	member *grpc.ClientConn
 	// NoHistory makes the member report no history ID, as etcd does.
 	NoHistory atomic.Bool
+	// NoAppend makes the member lack the service for sequences, as an older one does.
+	NoAppend atomic.Bool
+	// Appenders is the number of open streams of sequences.
+	Appenders atomic.Int64
 	latency   atomic.Int64
 
 	mu struct {
@@ -197,6 +204,8 @@ func (w *Wire) serve(_ any, client grpc.ServerStream) error {
 	method, _ := grpc.MethodFromServerStream(client)
 	var request any = new(emptypb.Empty)
 	switch method {
+	case musterpb.Sequence_Append_FullMethodName:
+		return w.serveAppends(client)
 	case pb.KV_Txn_FullMethodName:
 		request = new(pb.TxnRequest)
 	case pb.KV_Range_FullMethodName:
@@ -209,25 +218,72 @@ func (w *Wire) serve(_ any, client grpc.ServerStream) error {
 	}
 	fault := w.fault(path.Base(method) + keys(request))
 	switch method {
-	case pb.Watch_Watch_FullMethodName, pb.Lease_LeaseKeepAlive_FullMethodName,
-		musterpb.Publisher_Publish_FullMethodName:
+	case pb.Watch_Watch_FullMethodName, pb.Lease_LeaseKeepAlive_FullMethodName:
 		return fault(func() error { return w.stream(client, method, request) })
 	}
+	return w.relay(client, fault, func(ctx context.Context, answer any, opts ...grpc.CallOption) error {
+		return w.member.Invoke(ctx, method, request, answer, opts...)
+	})
+}
+
+// relay makes one call through a fault, and sends the answer to the client.
+func (w *Wire) relay(
+	client grpc.ServerStream, fault Fault, call func(context.Context, any, ...grpc.CallOption) error,
+) error {
 	answer := new(emptypb.Empty)
 	ctx := context.WithoutCancel(client.Context())
 	if ids := metadata.ValueFromIncomingContext(ctx, historyid.Key); len(ids) > 0 && !w.NoHistory.Load() {
 		ctx = metadata.AppendToOutgoingContext(ctx, historyid.Key, ids[0])
 	}
-	var header metadata.MD
+	var header, trailer metadata.MD
 	retry.Sleep(ctx, time.Duration(w.latency.Load()))
-	if err := fault(func() error { return w.member.Invoke(ctx, method, request, answer, grpc.Header(&header)) }); err != nil {
+	err := fault(func() error { return call(ctx, answer, grpc.Header(&header), grpc.Trailer(&trailer)) })
+	if err != nil {
+		if status.Code(err) == codes.FailedPrecondition {
+			client.SetTrailer(metadata.MD{historyid.Key: trailer[historyid.Key]})
+		}
 		return err
 	}
 	retry.Sleep(ctx, time.Duration(w.latency.Load()))
-	if err := client.SetHeader(metadata.MD{historyid.Key: header[historyid.Key]}); err != nil {
-		return err
-	}
+	_ = client.SetHeader(metadata.MD{historyid.Key: header[historyid.Key]}) // fails after a stream's first answer
 	return client.SendMsg(answer)
+}
+
+// serveAppends forwards each request on a stream of its own, so that a fault can send it late.
+func (w *Wire) serveAppends(client grpc.ServerStream) error {
+	w.Appenders.Add(1)
+	defer w.Appenders.Add(-1)
+	for {
+		request := new(musterpb.AppendRequest)
+		if err := client.RecvMsg(request); err != nil {
+			return err
+		}
+		name := "Append "
+		if len(request.GetValues()) == 0 {
+			name = "Position "
+		}
+		fault := w.fault(name + string(request.GetPrefix()))
+		if w.NoAppend.Load() {
+			return status.Error(codes.Unimplemented, "unknown service")
+		}
+
+		err := w.relay(client, fault, func(ctx context.Context, answer any, opts ...grpc.CallOption) error {
+			member, err := musterpb.NewSequenceClient(w.member).Append(ctx, opts...)
+			if err != nil {
+				return err
+			}
+			_ = member.Send(request) // RecvMsg reports the cause of a failure
+			_ = member.CloseSend()
+			if err := member.RecvMsg(answer); err != nil {
+				return err
+			}
+			_, _ = member.Recv() // the stream's end fills in the header
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
 }
 
 func (w *Wire) stream(client grpc.ServerStream, method string, request any) error {

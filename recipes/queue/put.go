@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"math/rand/v2"
 	"slices"
 	"time"
 
 	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/recipes/internal/expiry"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
@@ -43,19 +45,58 @@ const (
 // transactions. If one of them fails, Put returns the IDs of the messages that were already added.
 func (q *Queue) Put(ctx context.Context, ms ...Message) ([]string, error) {
 	ids := make([]string, 0, len(ms))
-	for len(ms) > 0 {
-		n, size := 0, 0
-		for n < min(len(ms), batchLen) && (n == 0 || size+len(ms[n].Value) <= batchBytes) {
-			size += len(ms[n].Value)
-			n++
-		}
-		some, err := q.put(ctx, ms[:n])
+	for some, err := range q.PutBatches(ctx, ms...) {
 		if err != nil {
-			return ids, q.describe(err)
+			return ids, err
 		}
-		ids, ms = append(ids, some...), ms[n:]
+		ids = append(ids, some...)
 	}
 	return ids, nil
+}
+
+// PutBatches is like [Queue.Put], but yields the IDs of each transaction, and ends after an error.
+// A caller that leaves the loop knows exactly which messages were added, whereas canceling ctx can
+// leave the outcome of a transaction unknown.
+func (q *Queue) PutBatches(ctx context.Context, ms ...Message) iter.Seq2[[]string, error] {
+	return func(yield func([]string, error) bool) {
+		timers := delays{begun: time.Now(), leases: map[time.Duration]int64{}}
+		for rest := ms; len(rest) > 0; {
+			n, size := 0, 0
+			for n < min(len(rest), batchLen) && (n == 0 || size+len(rest[n].Value) <= batchBytes) {
+				size += len(rest[n].Value)
+				n++
+			}
+			ids, err := q.put(ctx, rest[:n], timers)
+			if err != nil {
+				yield(nil, q.describe(err))
+				return
+			}
+			if !yield(ids, nil) {
+				return
+			}
+			rest = rest[n:]
+		}
+	}
+}
+
+// delays holds the leases that end the delays of one call of Put. Delays count from the start of
+// the call, so a lease that was long enough once serves all of the call's messages with that delay.
+type delays struct {
+	begun  time.Time
+	leases map[time.Duration]int64
+}
+
+// lease returns a lease that ends no sooner than delay after the start of the call.
+func (d delays) lease(ctx context.Context, from *expiry.Leases, delay time.Duration) (int64, error) {
+	if id, ok := d.leases[delay]; ok {
+		return id, nil
+	}
+	// An item that is already due gets the shortest lease, so that it cannot overtake earlier ones.
+	id, err := from.Lease(ctx, 0, max(delay-time.Since(d.begun), time.Nanosecond), delayGrain)
+	if err == nil {
+		d.leases[delay] = id
+	}
+	return id, err
 }
 
 type batch struct {
@@ -69,10 +110,10 @@ type batch struct {
 	keyed []int
 }
 
-func (q *Queue) put(ctx context.Context, ms []Message) ([]string, error) {
+func (q *Queue) put(ctx context.Context, ms []Message, timers delays) ([]string, error) {
 	ids := make([]string, len(ms))
 	for slices.Contains(ids, "") {
-		b, err := q.prepare(ctx, ms, ids)
+		b, err := q.prepare(ctx, ms, ids, timers)
 		if errors.Is(err, ErrFull) { // a duplicate does not count against the maximum depth
 			found, err := q.findDuplicates(ctx, ms, ids)
 			if err != nil {
@@ -103,6 +144,7 @@ func (q *Queue) put(ctx context.Context, ms []Message) ([]string, error) {
 				return b.ids, nil
 			}
 		case errors.Is(err, sdk.ErrLeaseNotFound): // a lease expired meanwhile; get a new one
+			clear(timers.leases)
 		case err != nil:
 			return nil, err
 		case r.Succeeded:
@@ -147,9 +189,13 @@ func (q *Queue) findDuplicates(ctx context.Context, ms []Message, ids []string) 
 }
 
 // prepare builds the transaction for the messages that have no ID yet.
-func (q *Queue) prepare(ctx context.Context, ms []Message, known []string) (*batch, error) {
+func (q *Queue) prepare(ctx context.Context, ms []Message, known []string, timers delays) (*batch, error) {
 	b := &batch{ids: slices.Clone(known)}
 	if err := q.reserve(ctx, b, newItems(ms, known)); err != nil {
+		return nil, err
+	}
+	dedupLease, err := q.dedupLease(ctx, ms, known)
+	if err != nil {
 		return nil, err
 	}
 	nonce, now := rand.Uint64(), time.Now()
@@ -176,7 +222,7 @@ func (q *Queue) prepare(ctx context.Context, ms []Message, known []string) (*bat
 		b.state = s.encode()
 		place := sdk.OpPut(q.key(ready, id), b.state)
 		if m.Delay > 0 {
-			lease, err := q.leases.Lease(ctx, 0, m.Delay, delayGrain)
+			lease, err := timers.lease(ctx, q.leases, m.Delay)
 			if err != nil {
 				return nil, err
 			}
@@ -189,23 +235,34 @@ func (q *Queue) prepare(ctx context.Context, ms []Message, known []string) (*bat
 		}
 		b.txn.Then = append(b.txn.Then, sdk.OpPut(q.key(items, id), far), place)
 		if m.DedupID != "" {
-			remembered := dedupTime
-			if simbug.On(simbug.DedupShort) {
-				remembered = dedupGrain
-			}
-			lease, err := q.leases.Lease(ctx, 1, remembered, dedupGrain)
-			if err != nil {
-				return nil, err
-			}
 			seen[m.DedupID] = id
 			key := q.key(dedup, m.DedupID)
 			b.keyed = append(b.keyed, i)
 			b.txn.If = append(b.txn.If, sdk.CmpCreate(key, "=", 0))
-			b.txn.Then = append(b.txn.Then, sdk.OpPut(key, []byte(id), sdk.WithLease(lease)))
+			b.txn.Then = append(b.txn.Then, sdk.OpPut(key, []byte(id), sdk.WithLease(dedupLease)))
 			b.txn.Else = append(b.txn.Else, sdk.OpGet(key))
 		}
 	}
 	return b, nil
+}
+
+// dedupLease returns the lease for the DedupIDs of the messages that have no ID yet, or 0 if there
+// are none.
+func (q *Queue) dedupLease(ctx context.Context, ms []Message, ids []string) (int64, error) {
+	keys := 0
+	for i, m := range ms {
+		if m.DedupID != "" && ids[i] == "" {
+			keys++
+		}
+	}
+	if keys == 0 {
+		return 0, nil
+	}
+	remembered := dedupTime
+	if simbug.On(simbug.DedupShort) {
+		remembered = dedupGrain
+	}
+	return q.leases.Lease(ctx, keys, remembered, dedupGrain)
 }
 
 // delayGrain is how much a delay may be lengthened so that items can share its lease.

@@ -27,6 +27,8 @@ type Leases struct {
 
 // A slot is an approximate expiry time on the local clock. It serves only as a key for finding a
 // lease to reuse. Before the lease is reused, the server is asked how much time it really has left.
+// An earlier answer cannot replace that request: the clocks of a paused machine stand still, so the
+// client cannot tell how old the answer is.
 type slot struct {
 	grain time.Duration
 	end   time.Duration // when the lease ends, as an offset from Leases.begun

@@ -17,17 +17,21 @@ import (
 func (v *invocation) warnOfDrainedInstances(ctx context.Context, store registry.Store, drained []registry.Ref) {
 	reg := registry.New(registry.Config{Store: serviceReader{store}, Workers: true})
 	isDrained := func(rec registry.Record) bool { return slices.Contains(drained, rec.Ref) }
-	checked := map[string]bool{}
+	var services []registry.Ref
 	for _, ref := range drained {
-		name := serviceOfRef(ref)
-		if checked[name] {
-			continue
+		if service := (registry.Ref{NS: ref.NS, Svc: ref.Svc}); !slices.Contains(services, service) {
+			services = append(services, service)
 		}
-		checked[name] = true
+	}
+	records, errs := make([][]registry.Record, len(services)), make([]error, len(services))
+	inParallelUpTo(parallelChanges, services, func(i int, service registry.Ref) {
+		records[i], _, errs[i] = reg.List(ctx, service.NS, service.Svc)
+	})
 
-		records, _, err := reg.List(ctx, ref.NS, ref.Svc)
+	for i, service := range services {
+		name, err := serviceOfRef(service), errs[i]
 		if err == nil {
-			v.warnIfNoneHealthy(name, records, isDrained)
+			v.warnIfNoneHealthy(name, records[i], isDrained)
 		} else if !errors.Is(err, sdk.ErrPermissionDenied) {
 			v.notef("Warning: could not check whether %s still has a healthy instance: %s\n", name, message(err))
 		}

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/musterhq/muster/internal/registry"
@@ -144,6 +145,45 @@ func TestDrainWarningReadsOnlyItsService(t *testing.T) {
 	(&invocation{err: io.Discard}).warnOfDrainedInstances(t.Context(), store, []registry.Ref{ref, ref})
 	if store.keys != 2 {
 		t.Errorf("read %d keys, want the instance and its health", store.keys)
+	}
+}
+
+// A gatedStore holds back reads until a number of them have arrived.
+type gatedStore struct {
+	registry.Store
+	missing atomic.Int64
+	open    chan struct{}
+}
+
+func (s *gatedStore) Get(ctx context.Context, key string, opts ...sdk.Option) (sdk.GetResult, error) {
+	if s.missing.Add(-1) == 0 {
+		close(s.open)
+	}
+	select {
+	case <-s.open:
+	case <-ctx.Done():
+		return sdk.GetResult{}, ctx.Err()
+	}
+	return s.Store.Get(ctx, key, opts...)
+}
+
+func TestDrainWarningReadsServicesAtOnceAndWarnsInOrder(t *testing.T) {
+	t.Parallel()
+	f := newRegistryFixture(t)
+	var refs []registry.Ref
+	var got, want strings.Builder
+	for _, service := range numbered("web%d", parallelChanges) {
+		f.add(service, "h1", registry.StatusPassing)
+		refs = append(refs, registry.Ref{NS: "default", Svc: service, ID: "h1"})
+		want.WriteString("Warning: the drain leaves " + service + " without a healthy instance\n")
+	}
+	store := &gatedStore{Store: f.client, open: make(chan struct{})}
+	store.missing.Store(parallelChanges)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	defer cancel()
+	(&invocation{err: &got}).warnOfDrainedInstances(ctx, store, refs)
+	if got.String() != want.String() {
+		t.Errorf("got %q, want %q", &got, &want)
 	}
 }
 

@@ -53,7 +53,8 @@ func queuePutCommand(g *globals) *cobra.Command {
 		Use:   "put NAME [VALUE...]",
 		Short: "Put items into a queue",
 		Long: `Put one item for each VALUE, or one item read from standard input, and print the IDs. Up to 30 items
-are put atomically. Empty input is an error; for an empty item, pass "" as VALUE.
+are put atomically. Empty input is an error; for an empty item, pass "" as VALUE. If the command
+fails or is interrupted, it prints the IDs of the values that it has put so far.
 
 Items are delivered by priority, and then in order. --delay is measured by the servers' clock: an
 item is never early, and at most about two seconds late. Repeating the command with the same
@@ -81,11 +82,9 @@ item is never early, and at most about two seconds late. Repeating the command w
 				ms = append(ms, one)
 			}
 			return v.withQueue(ctx, args[0], func(ctx context.Context, q *queue.Queue) error {
-				ids, err := q.Put(ctx, ms...)
-				if len(ids) > 0 {
-					err = cmp.Or(err, v.print(queuedResult{ids}))
-				}
-				return err
+				return v.finishWrite(ctx, func(ctx, stopping context.Context) error {
+					return v.putMessages(ctx, stopping, q, ms)
+				})
 			}, queue.WithMaxDepth(maxDepth))
 		}),
 	}
@@ -95,6 +94,27 @@ item is never early, and at most about two seconds late. Repeating the command w
 	f.StringVar(&m.DedupID, "dedup-id", "", "deduplication ID; nothing is added if the same ID was used in the last five minutes")
 	f.IntVar(&maxDepth, "max-depth", 0, "fail if the queue would hold more than this many items (0: unlimited)")
 	return cmd
+}
+
+// putMessages puts batches until stopping ends, and prints the IDs even after an error. It prints
+// only at the end, so that a slow or closed pipe cannot stop it halfway.
+func (v *invocation) putMessages(ctx, stopping context.Context, q *queue.Queue, ms []queue.Message) (err error) {
+	var ids []string
+	for some, failed := range q.PutBatches(ctx, ms...) {
+		if ids = append(ids, some...); len(ids) < len(ms) {
+			err = cmp.Or(failed, stopping.Err())
+		}
+		if err != nil {
+			break
+		}
+	}
+	if len(ids) == 0 {
+		return err
+	}
+	if err != nil {
+		v.notef("Note: the command stopped after the first %d of %d values.\n", len(ids), len(ms))
+	}
+	return cmp.Or(err, v.print(queuedResult{ids}))
 }
 
 // readValues returns args or, if there are none, all of standard input as one value. Empty input
@@ -212,8 +232,10 @@ func queueReplayCommand(g *globals) *cobra.Command {
 				if drop {
 					do = q.Drop
 				}
-				n, err := do(ctx, args[1:]...)
-				return cmp.Or(err, v.print(replayedResult{n}))
+				return v.finishWrite(ctx, func(ctx, _ context.Context) error {
+					n, err := do(ctx, args[1:]...)
+					return cmp.Or(err, v.print(replayedResult{n}))
+				})
 			})
 		}),
 	}

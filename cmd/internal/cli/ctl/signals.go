@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cmd/internal/support/proctree"
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/sdk"
 )
 
 const (
@@ -18,11 +20,33 @@ const (
 	repeatTime = 250 * time.Millisecond
 	// hangUpTime is how long after SIGHUP a terminal may take to close. A shell signals its jobs first.
 	hangUpTime = 2 * time.Second
+	// finishTime is how long a write may go on after a signal, so that its outcome can be printed.
+	finishTime = time.Second
 )
 
 // interruptible returns a context that SIGINT, SIGTERM or SIGQUIT cancels; see cancelOn.
 func (v *invocation) interruptible(ctx context.Context) (_ context.Context, stop func()) {
 	return cancelOn(ctx, syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT)
+}
+
+// finishWrite calls write, which prints what it has stored. A signal ends the context stopping at
+// once, and ctx after finishTime, so that the request in flight can still get its response. An
+// unknown outcome is reported even after a signal.
+func (v *invocation) finishWrite(ctx context.Context, write func(ctx, stopping context.Context) error) error {
+	stopping, stop := v.interruptible(ctx)
+	defer stop()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(stopping, func() {
+		retry.Sleep(ctx, finishTime)
+		cancel()
+	})()
+
+	err := write(ctx, stopping)
+	if errors.Is(err, sdk.ErrUnknownOutcome) {
+		return err
+	}
+	return interruption(stopping, err)
 }
 
 // cancelOn returns a context that the given signals cancel. The context's cause is then an error of

@@ -52,9 +52,13 @@ func topicTrimCommand(g *globals) *cobra.Command {
 			return nil, err
 		}
 
-		deleted, err := topic.New(client, args[0]).Trim(ctx, keep)
+		var deleted int64
+		err = v.finishWrite(ctx, func(ctx, _ context.Context) (err error) {
+			deleted, err = topic.New(client, args[0]).Trim(ctx, keep)
+			return err
+		})
 		if err != nil && deleted > 0 {
-			v.notef("Note: %d messages were deleted before the error. Repeat the command to continue.\n", deleted)
+			v.notef("Note: %d messages were deleted so far. Repeat the command to continue.\n", deleted)
 		}
 		return trimmedResult{deleted}, err
 	}
@@ -101,7 +105,11 @@ applies only to the new messages.`,
 				return nil, err
 			}
 			t := topic.New(client, args[0], topic.WithMaxCount(count), topic.WithMaxBytes(size), topic.WithMaxAge(age))
-			seq, err := t.Publish(ctx, values...)
+			var seq int64
+			err = v.finishWrite(ctx, func(ctx, _ context.Context) (err error) {
+				seq, err = t.Publish(ctx, values...)
+				return err
+			})
 			return publishedResult{seq}, err
 		}),
 	}

@@ -25,6 +25,20 @@ import (
 
 const seqPrefix = "s/"
 
+func positionMessage(p spec.Position) *musterpb.SequencePosition {
+	return &musterpb.SequencePosition{Revision: p.Revision, Created: p.Created, Last: p.Last}
+}
+
+// applyToSpec is like s.Apply, but also takes an append.
+func applyToSpec(s *spec.State, req proto.Message) (proto.Message, error) {
+	r, ok := req.(*musterpb.AppendRequest)
+	if !ok {
+		return s.Apply(req)
+	}
+	appended, after, err := s.Append(r, r.Since)
+	return &musterpb.AppendResponse{Appended: appended, Position: positionMessage(after)}, err
+}
+
 // A sequenceGen generates appends to one sequence, and the other requests that affect them.
 type sequenceGen struct {
 	gen
@@ -45,7 +59,7 @@ func (g *sequenceGen) value() []byte {
 
 func (g *sequenceGen) append() *musterpb.AppendRequest {
 	if now, err := g.s.Position([]byte(seqPrefix)); err == nil {
-		g.seen = append(g.seen, now)
+		g.seen = append(g.seen, positionMessage(now))
 	}
 	r := &musterpb.AppendRequest{
 		Prefix: []byte(seqPrefix), Nonce: g.rng.Uint32N(3) << 30, Lease: g.leaseID(), Fence: g.oneIn(12),
@@ -195,7 +209,7 @@ func FuzzAppendOfAnyBytes(f *testing.F) {
 		if proto.Unmarshal(b, &r) != nil {
 			return
 		}
-		want, err := p.s.Append(&r)
+		want, err := applyToSpec(p.s, &r)
 		if !sameRejection(res.Err, err) || err == nil && !equalMessages(t, responseOf(t, &r, res), want) {
 			t.Fatalf("%v: got %+v, want %v, %v", &r, res, want, err)
 		}
@@ -346,7 +360,7 @@ func TestAppendNeedsThePermissionsOfItsWrites(t *testing.T) {
 			v := r.m.Publish()
 			permit, err := v.Permit(r.user, r.rev)
 			must.Do(t, err)
-			writes, err := s.AppendTxn(req)
+			writes, err := s.AppendTxn(req, req.Since)
 			must.Do(t, err)
 			tail := []byte(seqPrefix + "tail")
 			mayRead := permit.Read(tail, nil) == nil
@@ -361,7 +375,7 @@ func TestAppendNeedsThePermissionsOfItsWrites(t *testing.T) {
 				if !errors.Is(err, auth.ErrPermissionDenied) {
 					t.Fatalf("seed %d: %v was not denied: %v", seed, req, err)
 				}
-			} else if _, want := s.Append(req); !sameRejection(err, want) {
+			} else if _, want := applyToSpec(s, req); !sameRejection(err, want) {
 				t.Fatalf("seed %d: %v: got %v, want %v", seed, req, err, want)
 			} else if r.user == "u" {
 				allowed++

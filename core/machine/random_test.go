@@ -139,7 +139,7 @@ func TestBatchingPublishingAndCheckpointsChangeNothing(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := s.Apply(req); err == nil && g.oneIn(3) {
+			if _, err := applyToSpec(s, req); err == nil && g.oneIn(3) {
 				body = append([]byte(nil), body...)
 			}
 			if seed%5 == 4 { // an append has an effect only while the spec's revisions are the machine's

@@ -185,7 +185,7 @@ func (p *pair) apply(kind machine.Kind, req proto.Message) {
 	c := machine.Command{Kind: kind, ID: p.index, Member: 1, Body: marshal(p.t, req)}
 	res := p.m.Apply(p.index, 1, c.AppendTo(nil), true)
 	p.m.EndEntry(p.index, 1)
-	want, wantErr := p.s.Apply(req)
+	want, wantErr := applyToSpec(p.s, req)
 	if !sameRejection(res.Err, wantErr) {
 		p.t.Fatalf("step %d: refused with %v, want %v\n%v", p.index, res.Err, wantErr, prototext.Format(req))
 	}

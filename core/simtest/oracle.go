@@ -279,6 +279,10 @@ func (t *oracle) applyCommand(w *World, term uint64, c *machine.Encoded) {
 		t.answers[id] = t.changeQuota(c.Kind, body)
 		return
 	}
+	if r, ok := a.req.(*musterpb.AppendRequest); ok {
+		t.answers[id] = t.append(r)
+		return
+	}
 	resp, err := t.spec.Apply(a.req)
 	if errors.Is(err, spec.ErrQuotaExceeded) {
 		w.stats.Seen["write over a prefix quota"]++

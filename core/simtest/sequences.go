@@ -122,6 +122,13 @@ func (c *client) resolve(m *member) {
 	})
 }
 
+// append applies an Append to the specification.
+func (t *oracle) append(r *musterpb.AppendRequest) answer {
+	appended, p, err := t.spec.Append(r, r.Since)
+	after := &musterpb.SequencePosition{Revision: p.Revision, Created: p.Created, Last: p.Last}
+	return answer{&musterpb.AppendResponse{Appended: appended, Position: after}, err}
+}
+
 func (w *World) told(what string, r *musterpb.AppendRequest, last int64) {
 	w.stats.Seen[what]++
 	w.appends = append(w.appends, appendOutcome{r.Values, last})

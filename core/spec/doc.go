@@ -12,7 +12,8 @@
 //
 // Requests, responses and errors are etcd's types (etcdserverpb, rpctypes). Response headers carry
 // only the revision, as nested headers do on the wire. Requests are validated as a server validates
-// them. Messages passed to or returned by a State must not be modified.
+// them. Messages passed to or returned by a State must not be modified. Sequences, which etcd does
+// not have, use this package's own types.
 //
 // # Concurrency
 //

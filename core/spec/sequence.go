@@ -12,12 +12,30 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-
-	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 // ErrUnrelated means that a prefix holds keys that a sequence would not store.
 var ErrUnrelated = errors.New("the prefix holds data that is not part of a sequence")
+
+// An AppendRequest has the fields of the message of that name, except its position.
+type AppendRequest interface {
+	GetPrefix() []byte
+	GetValues() [][]byte
+	GetNonce() uint32
+	GetLease() int64
+	GetMaxCount() int64
+	GetMaxBytes() int64
+	GetFence() bool
+}
+
+// Since is the position at which an AppendRequest was made.
+type Since interface {
+	GetRevision() int64
+	GetCreated() int64
+}
+
+// A Position is the store's revision, the create revision of a sequence's tail, and its last number.
+type Position struct{ Revision, Created, Last int64 }
 
 // maxNumber bounds the numbers in a tail.
 const maxNumber = 1 << 61
@@ -64,17 +82,17 @@ func (s *State) tail(prefix []byte) (t tail, err error) {
 }
 
 // Position returns the current position of a sequence.
-func (s *State) Position(prefix []byte) (*musterpb.SequencePosition, error) {
+func (s *State) Position(prefix []byte) (Position, error) {
 	t, err := s.tail(prefix)
 	if err != nil {
-		return nil, err
+		return Position{}, err
 	}
 	created := s.Get(named(prefix, "tail")).GetCreateRevision()
-	return &musterpb.SequencePosition{Revision: s.rev, Created: created, Last: t.Seq}, nil
+	return Position{Revision: s.rev, Created: created, Last: t.Seq}, nil
 }
 
 // isStale reports whether a request that was made at the given position has no effect.
-func (s *State) isStale(prefix []byte, since *musterpb.SequencePosition) bool {
+func (s *State) isStale(prefix []byte, since Since) bool {
 	tailKey, fenceKey := named(prefix, "tail"), named(prefix, "fence")
 	if since.GetRevision() > s.rev || s.Get(fenceKey).GetModRevision() > since.GetRevision() ||
 		s.Get(tailKey).GetCreateRevision() != since.GetCreated() {
@@ -92,39 +110,39 @@ func (s *State) isStale(prefix []byte, since *musterpb.SequencePosition) bool {
 }
 
 // Append appends values to a sequence and trims it, or writes its fence.
-func (s *State) Append(r *musterpb.AppendRequest) (*musterpb.AppendResponse, error) {
-	txn, err := s.AppendTxn(r)
+func (s *State) Append(r AppendRequest, since Since) (appended bool, after Position, err error) {
+	txn, err := s.AppendTxn(r, since)
 	if err != nil {
-		return nil, err
+		return false, after, err
 	}
 	p := s.plan(txn)
 	if err := s.checkPlan(p); err != nil {
-		return nil, err
+		return false, after, err
 	}
-	if err := s.checkQuotas(func(c *change) { c.fencing = r.Fence; c.execute(p) }); err != nil {
-		return nil, err
+	if err := s.checkQuotas(func(c *change) { c.fencing = r.GetFence(); c.execute(p) }); err != nil {
+		return false, after, err
 	}
 	c := change{s: s}
 	c.execute(p)
 	c.commit()
 
-	position, err := s.Position(r.Prefix)
-	return &musterpb.AppendResponse{Appended: len(txn.Success) > 0 && !r.Fence, Position: position}, err
+	after, err = s.Position(r.GetPrefix())
+	return len(txn.Success) > 0 && !r.GetFence(), after, err
 }
 
 // AppendTxn returns the writes of a request, without executing them. The request needs permission
 // for them, and to read and write the tail.
-func (s *State) AppendTxn(r *musterpb.AppendRequest) (*pb.TxnRequest, error) {
-	n := int64(len(r.Values))
-	if len(r.Prefix) == 0 {
+func (s *State) AppendTxn(r AppendRequest, since Since) (*pb.TxnRequest, error) {
+	prefix, n := r.GetPrefix(), int64(len(r.GetValues()))
+	if len(prefix) == 0 {
 		return nil, rpctypes.ErrEmptyKey
 	}
-	if n > 128 || n > 1 && n*int64(len(r.Prefix)) > 2<<20 {
+	if n > 128 || n > 1 && n*int64(len(prefix)) > 2<<20 {
 		return nil, rpctypes.ErrTooManyOps
 	}
-	t, err := s.tail(r.Prefix)
+	t, err := s.tail(prefix)
 	txn := &pb.TxnRequest{}
-	if err != nil || s.isStale(r.Prefix, r.Since) || n == 0 && !r.Fence {
+	if err != nil || s.isStale(prefix, since) || n == 0 && !r.GetFence() {
 		return txn, err
 	}
 	put := func(key, value []byte, lease int64) {
@@ -132,11 +150,11 @@ func (s *State) AppendTxn(r *musterpb.AppendRequest) (*pb.TxnRequest, error) {
 		txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: p}})
 	}
 
-	if r.Fence {
-		if old := s.Get(named(r.Prefix, "fence")); len(old.GetValue()) > 0 || old.GetLease() != 0 {
+	if r.GetFence() {
+		if old := s.Get(named(prefix, "fence")); len(old.GetValue()) > 0 || old.GetLease() != 0 {
 			return nil, ErrUnrelated
 		}
-		put(named(r.Prefix, "fence"), nil, 0)
+		put(named(prefix, "fence"), nil, 0)
 		return txn, nil
 	}
 
@@ -145,24 +163,25 @@ func (s *State) AppendTxn(r *musterpb.AppendRequest) (*pb.TxnRequest, error) {
 		return nil, err
 	}
 	record, err := json.Marshal(next)
-	put(named(r.Prefix, "tail"), record, 0)
+	put(named(prefix, "tail"), record, 0)
 	if from := max(t.Cut, 1); next.Cut > from {
-		d := &pb.DeleteRangeRequest{Key: bound(r.Prefix, from), RangeEnd: bound(r.Prefix, next.Cut)}
+		d := &pb.DeleteRangeRequest{Key: bound(prefix, from), RangeEnd: bound(prefix, next.Cut)}
 		trim := &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: d}}
 		txn.Success = append(txn.Success, trim)
 	}
-	for i, v := range r.Values {
-		put(fmt.Appendf(bound(r.Prefix, t.Seq+1+int64(i)), "-%08x", r.Nonce), v, r.Lease)
+	for i, v := range r.GetValues() {
+		put(fmt.Appendf(bound(prefix, t.Seq+1+int64(i)), "-%08x", r.GetNonce()), v, r.GetLease())
 	}
 	return txn, err
 }
 
 // nextTail returns the tail after r's values have been appended and older ones trimmed.
-func (s *State) nextTail(t tail, r *musterpb.AppendRequest) (tail, error) {
-	n, added := int64(len(r.Values)), int64(len(slices.Concat(r.Values...)))
+func (s *State) nextTail(t tail, r AppendRequest) (tail, error) {
+	prefix, maxBytes := r.GetPrefix(), r.GetMaxBytes()
+	n, added := int64(len(r.GetValues())), int64(len(slices.Concat(r.GetValues()...)))
 	next := tail{Seq: t.Seq + n, Bytes: t.Bytes + added, Cut: max(t.Cut, 1)}
 	if max(next.Seq, next.Bytes) > maxNumber ||
-		len(inRange(s.keys, bound(r.Prefix, t.Seq+1), bound(r.Prefix, next.Seq+1))) > 0 {
+		len(inRange(s.keys, bound(prefix, t.Seq+1), bound(prefix, next.Seq+1))) > 0 {
 		return next, ErrUnrelated
 	}
 
@@ -174,7 +193,7 @@ func (s *State) nextTail(t tail, r *musterpb.AppendRequest) (tail, error) {
 		}
 	}
 
-	old := inRange(s.keys, bound(r.Prefix, next.Cut), bound(r.Prefix, t.Seq+1))
+	old := inRange(s.keys, bound(prefix, next.Cut), bound(prefix, t.Seq+1))
 	size := func(kvs []*mvccpb.KeyValue) (sum int64) {
 		for _, kv := range kvs {
 			sum += int64(len(kv.Value))
@@ -182,23 +201,23 @@ func (s *State) nextTail(t tail, r *musterpb.AppendRequest) (tail, error) {
 		return sum
 	}
 	drop := 0
-	for r.MaxCount > 0 && drop < len(old) && int64(len(old)-drop)+n > r.MaxCount {
+	for r.GetMaxCount() > 0 && drop < len(old) && int64(len(old)-drop)+n > r.GetMaxCount() {
 		drop++
 	}
 	base.Bytes = min(base.Bytes+size(old[:drop]), t.Bytes)
 
 	// If the mark allows that the size limit is exceeded, measure. If it is, drop what is necessary,
 	// and then as much as fits in the slack.
-	measures := r.MaxBytes > 0 && next.Bytes-base.Bytes > r.MaxBytes
-	if measures && size(old[drop:])+added > r.MaxBytes {
+	measures := maxBytes > 0 && next.Bytes-base.Bytes > maxBytes
+	if measures && size(old[drop:])+added > maxBytes {
 		for drop < len(old) &&
-			(size(old[drop:])+added > r.MaxBytes || size(old[drop+1:])+added >= r.MaxBytes-r.MaxBytes/8) {
+			(size(old[drop:])+added > maxBytes || size(old[drop+1:])+added >= maxBytes-maxBytes/8) {
 			drop++
 		}
 	}
 
 	for _, kv := range old[:drop] {
-		name := valueName.FindSubmatch(kv.Key[len(r.Prefix):])
+		name := valueName.FindSubmatch(kv.Key[len(prefix):])
 		if name == nil {
 			return next, ErrUnrelated
 		}
@@ -208,7 +227,7 @@ func (s *State) nextTail(t tail, r *musterpb.AppendRequest) (tail, error) {
 	if measures {
 		base = mark{next.Cut, t.Bytes - size(old[drop:])}
 	}
-	if r.MaxBytes > 0 || len(t.Marks) > 0 {
+	if maxBytes > 0 || len(t.Marks) > 0 {
 		next.Marks = []mark{base}
 	}
 	return next, nil

@@ -11,8 +11,6 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
-
-	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 // State is the whole state after some sequence of requests.
@@ -73,8 +71,6 @@ func (s *State) Apply(req proto.Message) (proto.Message, error) {
 		return reply(s.DeleteRange(r))
 	case *pb.TxnRequest:
 		return reply(s.Txn(r))
-	case *musterpb.AppendRequest:
-		return reply(s.Append(r))
 	case *pb.CompactionRequest:
 		return reply(s.Compact(r))
 	case *pb.LeaseGrantRequest:

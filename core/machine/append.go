@@ -9,7 +9,6 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/internal/base/pbwire"
 	"github.com/musterhq/muster/internal/keyspace"
-	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/protocol/sequence"
 )
 
@@ -65,11 +64,7 @@ func (r *appendRequest) parse(b []byte) error {
 	return nil
 }
 
-// CheckAppend rejects a request that has no prefix, or too many values.
-func CheckAppend(r *musterpb.AppendRequest) error {
-	return checkAppend(r.GetPrefix(), len(r.GetValues()))
-}
-
+// checkAppend rejects a request that has no prefix, or too many values.
 func checkAppend(prefix []byte, values int) error {
 	if len(prefix) == 0 {
 		return ErrEmptyKey
@@ -81,12 +76,8 @@ func checkAppend(prefix []byte, values int) error {
 	return nil
 }
 
-// Append returns an error unless the user may read and write the tail of a sequence. The other
-// keys depend on the state, and are checked when the command is applied.
-func (p Permit) Append(prefix []byte) error {
-	return p.checkTail([]byte(sequence.TailKey(string(prefix))))
-}
-
+// checkTail returns an error unless the user may read and write the tail of a sequence. It comes
+// before anything that depends on the state, so that other users learn nothing from an error.
 func (p Permit) checkTail(key []byte) error {
 	if p.access.All() {
 		return nil

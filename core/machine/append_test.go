@@ -159,10 +159,8 @@ func TestAnAgentCannotAppendUnderTheRegistry(t *testing.T) {
 
 func TestAppendRefusesToMultiplyALongPrefix(t *testing.T) {
 	req := &musterpb.AppendRequest{Prefix: make([]byte, 1<<20), Values: make([][]byte, 3)}
-	for _, err := range []error{machine.CheckAppend(req), newSequenceRig(t, 0).append(req)} {
-		if !errors.Is(err, machine.ErrTooManyOps) {
-			t.Errorf("got %v, want ErrTooManyOps", err)
-		}
+	if err := newSequenceRig(t, 0).append(req); !errors.Is(err, machine.ErrTooManyOps) {
+		t.Errorf("got %v, want ErrTooManyOps", err)
 	}
 }
 

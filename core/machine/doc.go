@@ -26,8 +26,7 @@
 //     SequencePosition reads where a sequence ends, and FindAppend whether a request was executed.
 //   - Permit holds a user's permissions in a View. It checks every range that a request accesses.
 //   - Origin records the v2 action that made a change. It is stored with the key.
-//   - CheckDelete, CheckTxn and CheckAppend are stateless checks that core/api/v3rpc makes before
-//     it proposes.
+//   - CheckDelete and CheckTxn are stateless checks that core/api/v3rpc makes before it proposes.
 //
 // # Adding a command
 //

@@ -101,20 +101,6 @@ func (l *lazyConn) connect() bool {
 	return err == nil
 }
 
-// dialAndWait connects, and reports whether that has succeeded before ctx ends. It counts as a call,
-// so cancelDial does not interrupt it.
-func (l *lazyConn) dialAndWait(ctx context.Context) bool {
-	cc, err := l.begin()
-	defer l.end()
-	if err != nil {
-		return false
-	}
-
-	cc.Connect()
-	cc.WaitForStateChange(ctx, connectivity.Idle)
-	return l.awaitReady(ctx)
-}
-
 // cancelDial stops dialing, unless a call waits for the connection. The connection is then idle.
 func (l *lazyConn) cancelDial() {
 	if l.state() != connectivity.Ready {

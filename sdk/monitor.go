@@ -118,8 +118,7 @@ func (f *failover) openStream(
 	case musterpb.Registry_Follow_FullMethodName, musterpb.Presence_Hold_FullMethodName:
 		d.silence = pulse.Overdue // the member sends heartbeats on or beside these streams
 		d.mayIdle = wantsQuiet(opts)
-	case musterpb.Queue_Dispatch_FullMethodName, musterpb.Publisher_Publish_FullMethodName,
-		musterpb.Sequence_Append_FullMethodName:
+	case musterpb.Queue_Dispatch_FullMethodName, musterpb.Sequence_Append_FullMethodName:
 		d.mayIdle = true
 	default:
 		return m.cc.NewStream(ctx, desc, method, opts...)

@@ -47,7 +47,7 @@ func (r relay) Invoke(ctx context.Context, method string, args, reply any, opts 
 		defer cancel()
 	}
 	last := tryNext // the outcome of the last attempt that was sent
-	err := r.eachMember(connecting, opts, func(m *member) (verdict, error) {
+	err := r.eachMember(connecting, func(m *member) (verdict, error) {
 		call, err := r.prepare(ctx, connecting, m)
 		if err != nil {
 			return tryNext, err
@@ -79,7 +79,7 @@ func (r relay) Invoke(ctx context.Context, method string, args, reply any, opts 
 }
 
 func (r relay) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (opened grpc.ClientStream, err error) {
-	err = r.eachMember(ctx, opts, func(m *member) (verdict, error) {
+	err = r.eachMember(ctx, func(m *member) (verdict, error) {
 		call, err := r.prepare(ctx, ctx, m)
 		if err != nil {
 			return tryNext, err
@@ -155,13 +155,9 @@ func unavailable(ctx context.Context, m *member, err error) error {
 }
 
 // eachMember calls try until a member accepts the call or all members have been tried.
-func (r relay) eachMember(ctx context.Context, opts []grpc.CallOption, try func(*member) (verdict, error)) error {
+func (r relay) eachMember(ctx context.Context, try func(*member) (verdict, error)) error {
 	for attempt := 1; ; attempt++ {
-		var err error
-		m := r.f.pickByAffinity(ctx, opts)
-		if m == nil {
-			m, err = r.f.pick(ctx)
-		}
+		m, err := r.f.pick(ctx)
 		if errors.Is(err, ErrClosed) {
 			return status.Error(codes.Unavailable, err.Error())
 		}

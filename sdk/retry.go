@@ -183,9 +183,8 @@ func needsLeader(method string, args any) bool {
 		return false
 	}
 	switch method {
-	case musterpb.Queue_Dispatch_FullMethodName, musterpb.Publisher_Publish_FullMethodName,
+	case musterpb.Queue_Dispatch_FullMethodName, musterpb.Registry_Follow_FullMethodName,
 		musterpb.Sequence_Append_FullMethodName, musterpb.Sequence_Resolve_FullMethodName,
-		musterpb.Registry_Follow_FullMethodName,
 		musterpb.Quota_QuotaSet_FullMethodName, musterpb.Quota_QuotaRemove_FullMethodName, musterpb.Quota_QuotaList_FullMethodName:
 		return true
 	}

@@ -189,7 +189,6 @@ func Methods() []Method {
 		{election, "Observe", Mounted, ServerStream, false},
 		{election, "Resign", Mounted, Unary, false},
 		entry(musterpb.Queue_Dispatch_FullMethodName, Mounted, BidiStream, false),
-		entry(musterpb.Publisher_Publish_FullMethodName, Mounted, BidiStream, false),
 
 		// The handler checks the caller's permissions for each topic.
 		entry(musterpb.Registry_Follow_FullMethodName, User, BidiStream, false),

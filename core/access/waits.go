@@ -9,7 +9,7 @@ func Waits(method string) bool {
 	switch method {
 	case "/etcdserverpb.Watch/Watch", "/grpc.health.v1.Health/Watch",
 		musterpb.Registry_Follow_FullMethodName, musterpb.Presence_Hold_FullMethodName,
-		musterpb.Queue_Dispatch_FullMethodName, musterpb.Publisher_Publish_FullMethodName,
+		musterpb.Queue_Dispatch_FullMethodName,
 		"/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign", "/v3electionpb.Election/Observe":
 		return true
 	}

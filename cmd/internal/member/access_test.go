@@ -170,10 +170,6 @@ func calls(name string) map[string]struct {
 	}{
 		"musterpb.Queue/Dispatch": {"-xoo", wrapperspb.Bytes([]byte("/app/queue/")), new(wrapperspb.BytesValue)},
 
-		"musterpb.Publisher/Publish": {
-			"-xoo", wrapperspb.Bytes([]byte("\x00\x00\x00\x07/app/t/")), new(wrapperspb.BytesValue),
-		},
-
 		"musterpb.Registry/Follow": {"-xoo", wrapperspb.Bytes(new(follow.Request).Encode()[0]), new(wrapperspb.BytesValue)},
 
 		"v3lockpb.Lock/Lock":             {"-xoo", &v3lockpb.LockRequest{Name: own}, new(v3lockpb.LockResponse)},

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -22,35 +21,28 @@ import (
 // ErrDeclined means that a request was not executed and never will be.
 var ErrDeclined = errors.New("dispatch: request declined")
 
-var errNoReply = fmt.Errorf("%w: the member did not answer a write", sdk.ErrUnknownOutcome)
+var errNoReply = fmt.Errorf("%w: the member did not answer a write to the queue", sdk.ErrUnknownOutcome)
 
 const (
-	// busyCalls is how many calls a client must make within one second before it opens a
-	// queue's stream.
+	// busyCalls is how many calls a client must make within one second before it opens a stream.
 	busyCalls = 16
 	// quietTime is how long a stream may go without a reply, or without any requests, before it is
 	// closed.
 	quietTime = 5 * time.Second
 	// cancelGrace is how long a call whose context has ended still waits for its reply.
 	cancelGrace = 200 * time.Millisecond
-	// failurePause is how long a queue's client waits after a failure before it opens another stream.
+	// failurePause is how long a client waits after a failure before it opens another stream.
 	// absencePause is the wait if the server lacks the service or denies access to it.
 	failurePause = 5 * time.Second
 	absencePause = time.Minute
-	// standByTime is how long a topic's client waits after a declined request. It is well below
-	// quietTime, so that the stream stays open.
-	standByTime = 2 * time.Second
-	// provenAfter is how many requests a stream must carry for earlier refusals to be forgotten.
-	provenAfter = 32
 )
 
-// Client sends the requests for one queue or topic. It has a stream and goroutines only while it is
-// busy, so it needs no closing. It is safe for concurrent use. The stream uses the credentials of the
-// call that opened it, so the Client declines any call that might be made for a different user.
+// Client sends the requests for one queue. It has a stream and goroutines only while it is busy, so
+// it needs no closing. It is safe for concurrent use. The stream uses the credentials of the call
+// that opened it, so the Client declines any call that might be made on behalf of a different user.
 type Client struct {
-	store   *sdk.Client
-	prefix  string
-	service service
+	store  *sdk.Client
+	prefix string
 
 	mu      sync.Mutex // guards the fields below and those of the streams
 	current *stream    // the stream that accepts requests; nil if there is none
@@ -60,32 +52,14 @@ type Client struct {
 	calls     int
 	counted   time.Time
 	notBefore time.Time // when the next stream may be opened
-	refusals  int       // see provenAfter
 }
-
-// A service holds what differs between the clients of queues and topics.
-type service struct {
-	method       string
-	greeting     []byte // the stream's first message
-	busyCalls    int
-	failurePause time.Duration
-	// maxDoublings is how many times the pause doubles while one stream after another is refused.
-	maxDoublings int
-	// oneMember makes all clients of a prefix prefer the same member. It also makes a pause close the
-	// stream, so that the next one can choose again.
-	oneMember bool
-}
-
-type clientStream = grpc.BidiStreamingClient[wrapperspb.BytesValue, wrapperspb.BytesValue]
 
 // stream holds the client-side state of one dispatch stream.
 type stream struct {
 	history string        // history ID of the cluster when the stream was opened
 	timeout time.Duration // timeout of a request whose context has no deadline
 	wake    chan struct{}
-	close   context.CancelCauseFunc
 
-	resume     time.Time // see standBy
 	unsent     []byte
 	last, sent uint64 // sequence numbers of the last queued and last sent requests
 	waiting    map[uint64]waiter
@@ -101,10 +75,7 @@ type waiter struct {
 
 // NewClient returns a client for the queue whose keys begin with prefix.
 func NewClient(store *sdk.Client, prefix string) *Client {
-	return &Client{store: store, prefix: prefix, service: service{
-		method: musterpb.Queue_Dispatch_FullMethodName, greeting: []byte(prefix),
-		busyCalls: busyCalls, failurePause: failurePause,
-	}}
+	return &Client{store: store, prefix: prefix}
 }
 
 // Do sends r to the member and waits for the result. The error is [ErrDeclined] or matches
@@ -124,7 +95,7 @@ func (c *Client) Do(ctx context.Context, r Request) (Result, error) {
 		select {
 		case got = <-replies:
 		case <-time.After(cancelGrace):
-			c.pause(c.countRefusal())
+			c.pause(failurePause)
 			return Result{}, fmt.Errorf("%w: %w", errNoReply, context.Cause(ctx))
 		}
 	}
@@ -132,41 +103,19 @@ func (c *Client) Do(ctx context.Context, r Request) (Result, error) {
 	case executed:
 		return got.Result, nil
 	case declined:
-		c.standBy()
 		return Result{}, ErrDeclined
 	case refused:
-		c.pause(c.countRefusal())
+		c.pause(failurePause)
 		return Result{}, ErrDeclined
 	}
-	c.pause(c.service.failurePause)
+	c.pause(failurePause)
 	return Result{}, errNoReply
-}
-
-// countRefusal returns the pause that follows a refused or unanswered request.
-func (c *Client) countRefusal() time.Duration {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.refusals++
-	return c.service.failurePause << min(c.refusals-1, c.service.maxDoublings)
-}
-
-// standBy makes a topic's client decline requests for standByTime. The stream stays open, because
-// the member decides by the open streams whom it serves.
-func (c *Client) standBy() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.current != nil && c.service.oneMember {
-		c.current.resume = time.Now().Add(standByTime)
-	}
 }
 
 // pause declines all requests for at least d.
 func (c *Client) pause(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.current != nil && c.service.oneMember {
-		c.current.close(nil)
-	}
 	c.current = nil
 	if until := time.Now().Add(d); until.After(c.notBefore) {
 		c.notBefore = until
@@ -183,15 +132,12 @@ func (c *Client) enqueue(ctx context.Context, r *Request) <-chan reply {
 		c.openIfBusy(ctx)
 		return nil
 	}
-	if len(s.waiting) >= maxUnanswered || s.history != c.store.History() || time.Now().Before(s.resume) {
+	if len(s.waiting) >= maxUnanswered || s.history != c.store.History() {
 		return nil
 	}
 	replies := make(chan reply, 1)
 	s.active = s.active || len(s.waiting) == 0
 	s.last++
-	if s.last == provenAfter {
-		c.refusals = 0
-	}
 	w := waiter{replies: replies}
 	if _, bounded := ctx.Deadline(); !bounded {
 		w.due = time.Now().Add(s.timeout)
@@ -211,7 +157,7 @@ func (c *Client) openIfBusy(ctx context.Context) {
 	if now.Sub(c.counted) > time.Second {
 		c.calls, c.counted = 0, now
 	}
-	if c.calls++; c.calls < c.service.busyCalls || c.running || now.Before(c.notBefore) || len(c.prefix) > maxName {
+	if c.calls++; c.calls < busyCalls || c.running || now.Before(c.notBefore) || len(c.prefix) > maxName {
 		return
 	}
 	c.running = true
@@ -220,7 +166,7 @@ func (c *Client) openIfBusy(ctx context.Context) {
 		case status.Code(err) == codes.Unimplemented, errors.Is(err, sdk.ErrPermissionDenied):
 			c.pause(absencePause)
 		case err != nil:
-			c.pause(c.service.failurePause)
+			c.pause(failurePause)
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -234,16 +180,13 @@ func (c *Client) run(ctx context.Context) error {
 	defer helpers.Wait()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	s := &stream{
-		timeout: clientinfo.Timeout(c.store.Conn()), wake: make(chan struct{}, 1), close: cancel,
-		waiting: map[uint64]waiter{},
-	}
+	s := &stream{timeout: clientinfo.Timeout(c.store.Conn()), wake: make(chan struct{}, 1), waiting: map[uint64]waiter{}}
 	helpers.Go(func() { cancel(c.supervise(ctx, s)) })
-	conn, err := c.open(ctx)
+	conn, err := musterpb.NewQueueClient(c.store.Conn()).Dispatch(ctx)
 	if err != nil {
 		return err
 	}
-	_ = conn.Send(wrapperspb.Bytes(c.service.greeting)) // Recv reports the cause of a failure
+	_ = conn.Send(wrapperspb.Bytes([]byte(c.prefix))) // Recv reports the cause of a failure
 	if _, err := conn.Recv(); err != nil {
 		return err
 	}
@@ -264,16 +207,6 @@ func (c *Client) run(ctx context.Context) error {
 		return nil
 	}
 	return err
-}
-
-func (c *Client) open(ctx context.Context) (clientStream, error) {
-	var opts []grpc.CallOption
-	if c.service.oneMember {
-		opts = append(opts, clientinfo.Affinity{Key: c.prefix})
-	}
-	desc := &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}
-	s, err := c.store.Conn().NewStream(ctx, desc, c.service.method, opts...)
-	return &grpc.GenericClientStream[wrapperspb.BytesValue, wrapperspb.BytesValue]{ClientStream: s}, err
 }
 
 // supervise monitors the stream s. It returns nil when s has been inactive for quietTime or ctx has
@@ -323,7 +256,7 @@ func (c *Client) untilDue(s *stream) time.Duration {
 	return left
 }
 
-func (c *Client) send(ctx context.Context, s *stream, conn clientStream) {
+func (c *Client) send(ctx context.Context, s *stream, conn musterpb.Queue_DispatchClient) {
 	for {
 		select {
 		case <-ctx.Done():

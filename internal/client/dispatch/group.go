@@ -31,10 +31,11 @@ const (
 
 // group turns the requests of one caller for one queue into transactions.
 type group struct {
-	store  *sdk.Client
-	prefix string
-	wake   chan struct{}
-	stop   chan struct{}
+	store   *sdk.Client
+	prefix  string
+	streams int // guarded by server.mu
+	wake    chan struct{}
+	stop    chan struct{}
 
 	mu     sync.Mutex
 	writes []*call // puts and acks, oldest first
@@ -52,13 +53,9 @@ type counts struct {
 	received            time.Time
 }
 
-func startGroup(store *sdk.Client, prefix string) *group {
-	g := &group{store: store, prefix: prefix, wake: make(chan struct{}, 1), stop: make(chan struct{})}
-	go g.run()
-	return g
+func newGroup(store *sdk.Client, prefix string) *group {
+	return &group{store: store, prefix: prefix, wake: make(chan struct{}, 1), stop: make(chan struct{})}
 }
-
-func (g *group) close() { close(g.stop) }
 
 func (g *group) add(c *call) {
 	g.mu.Lock()

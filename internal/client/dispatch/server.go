@@ -28,9 +28,9 @@ const (
 )
 
 var (
-	errMalformed = status.Error(codes.InvalidArgument, "muster: malformed request on a dispatch stream")
+	errMalformed = status.Error(codes.InvalidArgument, "muster: malformed request on a queue's dispatch stream")
 	errOverrun   = status.Errorf(codes.InvalidArgument,
-		"muster: more than %d unanswered requests on a dispatch stream", maxUnanswered)
+		"muster: more than %d unanswered requests on a queue's dispatch stream", maxUnanswered)
 	errTooManyStreams = status.Error(codes.ResourceExhausted, "muster: too many dispatch streams; use transactions")
 )
 
@@ -42,72 +42,24 @@ type Config struct {
 	// Caller returns a comparable value that identifies the caller of a stream. Streams with equal
 	// values share transactions, so they must have the same permissions.
 	Caller func(context.Context) any
-	// Topic returns a new publisher for a topic. If Topic is nil, only queues are served.
-	Topic func(*sdk.Client, TopicSpec) Publisher
 }
 
-// Register adds the services to r.
+// Register adds the service to r.
 func Register(r grpc.ServiceRegistrar, cfg Config) {
-	musterpb.RegisterQueueServer(r, queueService{newServer(cfg)})
-	if cfg.Topic != nil {
-		musterpb.RegisterPublisherServer(r, topicService{newServer(cfg)})
-	}
+	musterpb.RegisterQueueServer(r, &server{Config: cfg, groups: map[groupKey]*group{}})
 }
 
-type serverStream = grpc.BidiStreamingServer[wrapperspb.BytesValue, wrapperspb.BytesValue]
-
-// server serves the streams of one service.
 type server struct {
 	Config
 	streams, pending atomic.Int64
 
-	mu        sync.Mutex // guards the fields below, and the groups' numbers of streams
-	groups    map[groupKey]*sharedExecutor
-	perPrefix map[string]int // the number of streams in all groups with a prefix
+	mu     sync.Mutex // guards groups and their numbers of streams
+	groups map[groupKey]*group
 }
 
-func newServer(cfg Config) *server {
-	return &server{Config: cfg, groups: map[groupKey]*sharedExecutor{}, perPrefix: map[string]int{}}
-}
-
-// A groupKey identifies the streams that share transactions.
 type groupKey struct {
-	caller   any
-	greeting string
-}
-
-// An executor answers the calls of the streams with one groupKey.
-type executor interface {
-	add(*call)
-	close()
-}
-
-type sharedExecutor struct {
-	executor
-	prefix  string
-	streams int
-}
-
-// A target is the queue or topic that a stream's first message names.
-type target struct {
-	prefix  string
-	isTopic bool
-	probe   sdk.Op // a read that the caller must be allowed to make
-	start   func(*sdk.Client) executor
-}
-
-// queueService serves the streams of queues.
-type queueService struct{ *server }
-
-// Dispatch serves a queue's stream until it ends.
-func (s queueService) Dispatch(conn musterpb.Queue_DispatchServer) error {
-	return s.serve(conn, func(greeting []byte) (target, bool) {
-		prefix := string(greeting)
-		return target{
-			prefix: prefix, probe: sdk.OpGet(prefix+"ready/", sdk.WithPrefix(), sdk.WithCountOnly()),
-			start: func(store *sdk.Client) executor { return startGroup(store, prefix) },
-		}, true
-	})
+	caller any
+	prefix string
 }
 
 // peer is the member's end of a stream.
@@ -133,13 +85,13 @@ type call struct {
 	item    *call // for a Wait request, the Put request that it is paired with
 }
 
-// serve sends the replies of a stream until it ends. The function parse decodes its first message.
-func (s *server) serve(conn serverStream, parse func([]byte) (target, bool)) error {
+// Dispatch sends the replies of a stream until it ends.
+func (s *server) Dispatch(conn musterpb.Queue_DispatchServer) error {
 	ctx, cancel := context.WithCancel(conn.Context())
 	defer cancel()
 	p := &peer{server: s, ctx: ctx, detached: context.WithoutCancel(ctx), wake: make(chan struct{}, 1)}
 	failed := make(chan error, 1)
-	go func() { failed <- s.receive(p, conn, parse) }() // receive is interrupted when serve returns
+	go func() { failed <- s.receive(p, conn) }() // receive is interrupted when Dispatch returns
 	for {
 		select {
 		case <-ctx.Done():
@@ -164,22 +116,21 @@ func (s *server) serve(conn serverStream, parse func([]byte) (target, bool)) err
 }
 
 // receive passes the requests of a stream to their group until the stream fails.
-func (s *server) receive(p *peer, conn serverStream, parse func([]byte) (target, bool)) error {
+func (s *server) receive(p *peer, conn musterpb.Queue_DispatchServer) error {
 	m, err := conn.Recv()
 	if err != nil {
 		return err
 	}
-	to, ok := parse(m.GetValue())
-	if !ok || len(to.prefix) > maxName || !strings.HasSuffix(to.prefix, "/") {
+	key := groupKey{s.Caller(p.ctx), string(m.GetValue())}
+	if len(key.prefix) > maxName || !strings.HasSuffix(key.prefix, "/") {
 		return errMalformed
 	}
-	key := groupKey{s.Caller(p.ctx), string(m.GetValue())}
 	store, err := s.Client(p.ctx)
 	if err != nil {
 		return err
 	}
-	// Check that the caller may read the target before counting the stream against maxStreams.
-	if _, err := store.Txn(p.ctx, sdk.Txn{Then: []sdk.Op{to.probe}}); err != nil {
+	// Check that the caller may read the queue before counting the stream against maxStreams.
+	if _, err := store.Get(p.ctx, key.prefix+"ready/", sdk.WithPrefix(), sdk.WithCountOnly()); err != nil {
 		if known, ok := errors.AsType[*sdk.Error](err); ok {
 			return known.GRPCStatus().Err()
 		}
@@ -189,7 +140,7 @@ func (s *server) receive(p *peer, conn serverStream, parse func([]byte) (target,
 	if s.streams.Add(1) > maxStreams {
 		return errTooManyStreams
 	}
-	g := s.join(key, to.prefix, func() executor { return to.start(store) })
+	g := s.join(key, store)
 	defer s.leave(key, g)
 	// Wake the sender. It sends an empty message, which tells the client that the stream was
 	// accepted.
@@ -200,13 +151,13 @@ func (s *server) receive(p *peer, conn serverStream, parse func([]byte) (target,
 		}
 		for b, now := m.GetValue(), time.Now(); len(b) > 0; {
 			c, ok := &call{peer: p, arrived: now}, false
-			if c.seq, c.Request, b, ok = nextRequest(b); !ok || (c.Kind == Publish) != to.isTopic {
+			if c.seq, c.Request, b, ok = nextRequest(b); !ok {
 				return errMalformed
 			}
 			if err := p.admit(c.seq); err != nil {
 				return err
 			}
-			if s.pending.Add(1) > maxPending || (to.isTopic && !s.dominates(g)) {
+			if s.pending.Add(1) > maxPending {
 				c.answer(declined, Result{})
 			} else {
 				g.add(c)
@@ -216,29 +167,26 @@ func (s *server) receive(p *peer, conn serverStream, parse func([]byte) (target,
 }
 
 // join adds a stream to the group for key and returns the group. It starts the group if necessary.
-func (s *server) join(key groupKey, prefix string, start func() executor) *sharedExecutor {
+func (s *server) join(key groupKey, store *sdk.Client) *group {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g := s.groups[key]
 	if g == nil {
-		g = &sharedExecutor{executor: start(), prefix: prefix}
+		g = newGroup(store, key.prefix)
 		s.groups[key] = g
+		go g.run()
 	}
 	g.streams++
-	s.perPrefix[prefix]++
 	return g
 }
 
 // leave removes a stream from the group, and stops the group if no streams remain.
-func (s *server) leave(key groupKey, g *sharedExecutor) {
+func (s *server) leave(key groupKey, g *group) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.perPrefix[g.prefix]--; s.perPrefix[g.prefix] == 0 {
-		delete(s.perPrefix, g.prefix)
-	}
 	if g.streams--; g.streams == 0 {
 		delete(s.groups, key)
-		g.close()
+		close(g.stop)
 	}
 }
 

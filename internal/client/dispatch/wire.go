@@ -12,7 +12,7 @@ import (
 const (
 	maxUnanswered = 256     // maximum number of unanswered requests per stream
 	maxName       = 512     // maximum length of a prefix, an ID or an owner, in bytes
-	maxValue      = 2 << 10 // maximum size of an item's value, in bytes
+	maxValue      = 2 << 10 // maximum size of a value, in bytes
 )
 
 // Kind is the type of a request.
@@ -33,12 +33,9 @@ const (
 	// revision must be Request.Rev, and the key must not have been written after revision
 	// Request.Seen.
 	Wait
-	// Publish appends the messages in Request.Value to a topic, and writes the key receipts/ID with
-	// the lease Request.Lease. It is the only kind on a topic's stream.
-	Publish
 )
 
-// Request is one write to a queue or a topic. Its Kind says which fields are used.
+// Request is one write to a queue. Its Kind says which fields are used.
 type Request struct {
 	Kind       Kind
 	ID, Owner  string
@@ -63,13 +60,7 @@ const (
 )
 
 func (r *Request) valid() bool {
-	if r.ID == "" || len(r.ID) > maxName || len(r.Owner) > maxName {
-		return false
-	}
-	if r.Kind == Publish {
-		return r.Lease != 0 && splitMessages(r.Value) != nil
-	}
-	if len(r.Value) > maxValue {
+	if r.ID == "" || len(r.ID) > maxName || len(r.Owner) > maxName || len(r.Value) > maxValue {
 		return false
 	}
 	if r.Kind == Put {

@@ -65,13 +65,6 @@ func Caller(ctx context.Context, conn grpc.ClientConnInterface) (caller any, ok 
 	return caller, caller != nil || Allowed(ctx, conn)
 }
 
-// Affinity is an option for a stream. Clients with the same endpoints open the streams with equal
-// keys on the same member, if they can reach it.
-type Affinity struct {
-	grpc.EmptyCallOption
-	Key string
-}
-
 // Quiet is an option for a presence stream. The stream gets a connection that carries only such
 // streams, and that closes in the orderly way only with the client or its process.
 type Quiet struct{ grpc.EmptyCallOption }

@@ -1,8 +1,11 @@
 // Package musterpb holds the schemas of Muster's own gRPC services, and the code that `make proto`
 // generates from them. The file extensions.proto lists what Muster adds to etcd's services.
 //
-// The schemas describe released bytes. Fields and methods may be added, but not changed or removed.
-// Members serve them on their client URLs, with the same authentication as etcd's services.
+// The schemas describe released bytes. Fields and methods may be added, but not changed. A service
+// may be removed only if released clients work without it, as they do with Publisher, whose name
+// must not be reused.
+//
+// Members serve the services on their client URLs, with the same authentication as etcd's services.
 package musterpb
 
 import "google.golang.org/protobuf/reflect/protoregistry"

@@ -42,13 +42,12 @@ func TestMethodsHaveTheReleasedNames(t *testing.T) {
 		desc    grpc.ServiceDesc
 		methods []string
 	}{
-		"musterpb.Quota":     {Quota_ServiceDesc, []string{"QuotaSet", "QuotaRemove", "QuotaList"}},
-		"musterpb.Backup":    {Backup_ServiceDesc, []string{"Log", "Base"}},
-		"musterpb.Queue":     {Queue_ServiceDesc, []string{"Dispatch"}},
-		"musterpb.Publisher": {Publisher_ServiceDesc, []string{"Publish"}},
-		"musterpb.Sequence":  {Sequence_ServiceDesc, []string{"Append", "Resolve"}},
-		"musterpb.Registry":  {Registry_ServiceDesc, []string{"Follow"}},
-		"musterpb.Presence":  {Presence_ServiceDesc, []string{"Hold"}},
+		"musterpb.Quota":    {Quota_ServiceDesc, []string{"QuotaSet", "QuotaRemove", "QuotaList"}},
+		"musterpb.Backup":   {Backup_ServiceDesc, []string{"Log", "Base"}},
+		"musterpb.Queue":    {Queue_ServiceDesc, []string{"Dispatch"}},
+		"musterpb.Sequence": {Sequence_ServiceDesc, []string{"Append", "Resolve"}},
+		"musterpb.Registry": {Registry_ServiceDesc, []string{"Follow"}},
+		"musterpb.Presence": {Presence_ServiceDesc, []string{"Hold"}},
 		"musterpb.Enrollment": {Enrollment_ServiceDesc, []string{
 			"TokenCreate", "TokenList", "TokenRevoke", "IdentityList", "IdentityRevoke",
 			"TrustStatus", "TrustAdvance", "TrustAdopt", "TrustExport", "TrustExported", "TrustLifetime",

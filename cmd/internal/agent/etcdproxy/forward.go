@@ -72,8 +72,8 @@ func (p *Proxy) dispatch(ctx context.Context, s grpc.ServerStream, c caller) err
 		return p.serveWatch(ctx, s, c)
 	case pb.Lease_LeaseKeepAlive_FullMethodName:
 		return p.serveKeepAlive(ctx, s, c)
-	case musterpb.Queue_Dispatch_FullMethodName, musterpb.Publisher_Publish_FullMethodName:
-		return p.relayDispatch(ctx, s, c, method)
+	case musterpb.Queue_Dispatch_FullMethodName:
+		return p.relayQueue(ctx, s, c)
 	case musterpb.Sequence_Append_FullMethodName:
 		return p.relayAppends(ctx, s, c)
 	case musterpb.Presence_Hold_FullMethodName:

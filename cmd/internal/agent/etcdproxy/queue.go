@@ -8,41 +8,34 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/internal/client/dispatch"
-	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
-// relayDispatch relays the dispatch stream of a queue or topic on its own upstream stream. The member
+// relayQueue relays a queue's dispatch stream, undecoded, on its own upstream stream. The member
 // checks the caller's credentials while the stream lasts. The stream never moves to another
 // member, because only the client can find out what became of its unanswered requests.
-func (p *Proxy) relayDispatch(ctx context.Context, s grpc.ServerStream, c caller, method string) error {
+func (p *Proxy) relayQueue(ctx context.Context, s grpc.ServerStream, c caller) error {
 	ctx, cancel := p.streamContext(ctx)
 	defer cancel(nil)
 	history := p.history()
 	defer context.AfterFunc(history, func() { cancel(errOtherCluster) })() //nolint:contextcheck // it only ends ctx
 
 	// A client that sends nothing must not occupy a stream of the agent's connection.
-	var greeting raw
-	hold, err := p.receiver.Receive(ctx, &greeting, false)
+	var prefix raw
+	hold, err := p.receiver.Receive(ctx, &prefix, false)
 	if err != nil {
 		return ignoreEOF(err)
 	}
 	defer hold.Close()
 
-	opts := []grpc.CallOption{withCodec}
-	if method == musterpb.Publisher_Publish_FullMethodName {
-		opts = append(opts, topicAffinity(greeting))
-	}
-	up, err := p.cluster.NewStream(c.outgoing(ctx), bidiStream, method, opts...)
+	up, err := p.cluster.NewStream(c.outgoing(ctx), bidiStream, musterpb.Queue_Dispatch_FullMethodName, withCodec)
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
-	_ = up.SendMsg(&greeting) // RecvMsg reports a failure
-	go p.relayDispatchRequests(ctx, up, cancel)
+	_ = up.SendMsg(&prefix) // RecvMsg reports a failure
+	go p.relayQueueRequests(ctx, up, cancel)
 
 	for {
 		var replies raw
@@ -61,17 +54,8 @@ func (p *Proxy) relayDispatch(ctx context.Context, s grpc.ServerStream, c caller
 	}
 }
 
-// topicAffinity selects the member for a topic's stream, as the SDK does. That member rejects a
-// malformed first message.
-func topicAffinity(greeting raw) grpc.CallOption {
-	var m wrapperspb.BytesValue
-	_ = proto.Unmarshal(greeting, &m)
-	spec, _ := dispatch.ParseTopicSpec(m.GetValue())
-	return clientinfo.Affinity{Key: spec.Prefix}
-}
-
-// relayDispatchRequests sends the client's requests to up, until either stream ends.
-func (p *Proxy) relayDispatchRequests(ctx context.Context, up grpc.ClientStream, fail func(error)) {
+// relayQueueRequests sends the client's requests to up, until either stream ends.
+func (p *Proxy) relayQueueRequests(ctx context.Context, up grpc.ClientStream, fail func(error)) {
 	for {
 		var requests raw
 		hold, err := p.receiver.Receive(ctx, &requests, false)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"io"
+	"math"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,7 +16,9 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/reqstats"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/protocol/sequence"
 	"github.com/musterhq/muster/internal/testutil/must"
@@ -153,6 +156,37 @@ func TestEachAppendIsAuthorizedLikeATxn(t *testing.T) {
 			a.expect("after", s.append(nil), want)
 		})
 	}
+}
+
+func TestAnInProcessStreamEndsWithItsUser(t *testing.T) {
+	a := newSequenceFixture(t)
+	a.enable()
+	ctx := a.server.LongLivedContext(a.request("alice"))
+	a.conn = dialAs(t, a.server, access.Part{Name: "part"})
+	s := a.appender(ctx)
+	a.apply(deleteBob)
+	a.expect("after another user's deletion", s.append(nil), nil)
+	a.apply(newPassword)
+	a.expect("after a change of the password", s.append(nil), rpctypes.ErrGRPCUserEmpty)
+}
+
+func TestAppendsCountForTheirUser(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newSequenceFixture(t)
+		a.enable()
+		s := a.appender(a.as("alice"))
+		a.server.Load() // starts the measurement
+		before := a.server.Requests()
+		for range 3 {
+			a.expect("appending", s.append(nil, nil), nil)
+		}
+
+		<-time.After(reqstats.Window)
+		load, over := a.server.Load()
+		if got := math.Round(load.Users["alice"].Writes * over.Seconds()); got != 3 || a.server.Requests() != before+3 {
+			t.Errorf("counted %v writes of the user and %v requests, want 3", got, a.server.Requests()-before)
+		}
+	})
 }
 
 func TestAnExecutedAppendIsAnsweredAfterItsUserIsDeleted(t *testing.T) {

@@ -6,7 +6,8 @@
 //
 //   - A [Sender] keeps messages charged until the transport has written them, and limits how many
 //     small messages a stream queues.
-//   - A [Receiver] waits for free memory before it reads a large request.
+//   - A [Receiver] waits for free memory before it reads a large request. [Receiver.ServeEach] keeps
+//     each request of a stream charged until it is answered.
 //   - [Wrap] lets a Sender or Receiver observe a connection and reset one of its streams. The
 //     connection is closed only if the client reads nothing at all from it.
 //

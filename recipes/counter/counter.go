@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/chanutil"
-	"github.com/musterhq/muster/recipes/internal/contest"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
@@ -29,7 +28,7 @@ type Counter struct {
 	additions uint64
 	value     int64 // the sum as last seen
 	mod       int64 // the mod revision of the counter's key, as last seen
-	version   int64 // its version, as last seen
+	pace      pace
 }
 
 // New returns the counter with the given name, whose initial value is 0. It sends no request. A
@@ -80,9 +79,12 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 	ctx, cancel := waitqueue.Join(ctx, c.session)
 	defer cancel()
 	maybe := false // an earlier attempt may have been applied
-	pace := contest.New()
+	c.pace.begin(c.mod)
 	// fresh is true once this call has read the value from the store.
 	for fresh := false; ; fresh = true {
+		if !c.pace.wait(ctx) {
+			return 0, c.describeFailure(context.Cause(ctx), maybe)
+		}
 		sum := c.value + delta
 		if delta != 0 && (delta > 0) != (sum > c.value) {
 			if fresh {
@@ -97,10 +99,7 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 				sdk.OpPut(c.name, strconv.AppendInt(nil, sum, 10)),
 				sdk.OpPut(c.note, fmt.Appendf(nil, "%d %d", c.additions, sum), sdk.WithLease(c.session.Lease())),
 			},
-			Else: []sdk.Op{sdk.OpGet(c.name), sdk.OpGet(c.note)},
-		}
-		if pace.Starving() {
-			t.Else = append([]sdk.Op{contest.Claim(c.name)}, t.Else...)
+			Else: append([]sdk.Op{sdk.OpGet(c.name), sdk.OpGet(c.note)}, c.pace.listRivals(c.name+"/")...),
 		}
 		sent := time.Now()
 		r, doubt, err := outcome.WaitTxn(ctx, c.session.Client(), t)
@@ -109,15 +108,15 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 			return 0, c.describeFailure(err, maybe)
 		}
 		if r.Succeeded {
-			c.value, c.mod, c.version = sum, r.Header.Revision, c.version+1
+			c.value, c.mod = sum, r.Header.Revision
+			c.pace.won(time.Since(sent))
 			return sum, nil
 		}
-		reads, value, version := r.Results[len(r.Results)-2:], c.value, c.version
-		invalid := c.recordValue(reads[0])
+		invalid := c.recordValue(r.Results[0])
 		// The counter has changed, so a delayed duplicate of this attempt can no longer succeed.
 		// The key c.note shows whether it was this attempt that changed the counter. That key
 		// expires with the lease, so if it is missing, the outcome is unknown.
-		note, noted := reads[1].Get.First()
+		note, noted := r.Results[1].Get.First()
 		if which, sum, _ := strings.Cut(string(note.Value), " "); doubt && which == strconv.FormatUint(c.additions, 10) {
 			return strconv.ParseInt(sum, 10, 64)
 		}
@@ -125,10 +124,7 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 		if invalid != nil {
 			return 0, c.describeFailure(invalid, maybe)
 		}
-		claimed := c.value == value && c.version == version+1
-		if !pace.Lost(ctx, time.Since(sent), claimed) {
-			return 0, c.describeFailure(context.Cause(ctx), maybe)
-		}
+		c.pace.lost(time.Since(sent), r.Header.Revision, r.Results[2:])
 	}
 }
 
@@ -146,7 +142,7 @@ func (c *Counter) recordValue(r sdk.OpResult) error {
 	kv, _ := r.Get.First()
 	value, err := c.parseValue(kv)
 	if err == nil {
-		c.value, c.mod, c.version = value, kv.ModRevision, kv.Version
+		c.value, c.mod = value, kv.ModRevision
 	}
 	return err
 }

@@ -27,7 +27,7 @@
 // # Concurrency
 //
 // A Counter is safe for concurrent use, and serializes its additions. When many clients add at
-// once, one succeeds per round trip, so a counter is not suitable for high rates. The others back
-// off. An addition that has waited for 250 ms rewrites the key with its current value, which makes
-// the last writer pause, so a client that adds in a loop does not starve the rest.
+// once, one succeeds per round trip, so a counter is not suitable for high rates. Clients that have
+// met in a conflict pause between attempts, winners too, for a few round trips for each rival. A
+// client that adds in a loop can still starve a more distant one.
 package counter

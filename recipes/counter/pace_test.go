@@ -2,13 +2,17 @@ package counter_test
 
 import (
 	"context"
-	"errors"
+	"math/rand/v2"
+	"slices"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/counter"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/sdk"
@@ -38,7 +42,9 @@ func TestABurstOfAdditionsCostsFewTransactionsEach(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if each := wire.Count("^Txn|^Range") / n; each > 12 {
+		each := wire.Count("^Txn|^Range") / n
+		t.Log(each, "requests for each addition")
+		if each > 12 {
 			t.Errorf("%d requests for each addition; want at most 12", each)
 		}
 		if sum, err := counters[0].Get(t.Context()); sum != n || err != nil {
@@ -55,7 +61,7 @@ func TestAdditionsThatDoNotOverlapNeverPause(t *testing.T) {
 			counter *counter.Counter
 			delta   int64
 			txns    int
-		}{{a, 1, 1}, {a, 1, 1}, {b, 1, 2}, {b, -1, 1}, {a, -1, 2}, {b, 1, 2}} {
+		}{{a, 0, 1}, {b, 1, 2}, {b, -1, 1}, {a, -1, 2}, {b, 0, 2}, {a, 1, 2}, {a, 1, 1}} {
 			began := time.Now()
 			_, err := step.counter.Add(t.Context(), step.delta)
 			txns, took := wire.Count("^Txn|^Range"), time.Since(began)
@@ -66,30 +72,47 @@ func TestAdditionsThatDoNotOverlapNeverPause(t *testing.T) {
 	})
 }
 
-func TestAClientThatAddsInALoopDoesNotStarveADistantOne(t *testing.T) {
+func TestClientsThatAddInALoopTakeTurnsCheaply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := membertest.Open(t)
-		near, _ := distant(t, m, 5*time.Millisecond)
-		far, _ := distant(t, m, 40*time.Millisecond)
-		looping, other := counter.New(recipetest.Session(t, near), "n"), counter.New(recipetest.Session(t, far), "n")
-		running, stop := context.WithCancel(t.Context())
+		const n = 50
+		c, wire := distant(t, membertest.Open(t), time.Millisecond)
+		var counters []*counter.Counter
+		for range n {
+			counters = append(counters, counter.New(recipetest.Session(t, c), "n"))
+		}
+		running, stop := context.WithTimeout(t.Context(), 2*time.Second)
+		defer stop()
 		var wg sync.WaitGroup
-		var added int64
-		wg.Go(func() {
-			for ; running.Err() == nil; added++ {
-				if _, err := looping.Add(t.Context(), 1); err != nil {
-					t.Error(err)
-					return
-				}
+		wg.Go(func() { // without jitter, the same request would win every race
+			for retry.Sleep(running, 500*time.Microsecond) {
+				wire.SetLatency(rand.N(2 * time.Millisecond))
 			}
 		})
-		short, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		defer cancel()
-		_, err := other.Add(short, 1)
-		stop()
+		added := make([]int64, n)
+		for i, one := range counters {
+			wg.Go(func() {
+				for ; running.Err() == nil; added[i]++ {
+					if _, err := one.Add(t.Context(), 1); err != nil {
+						t.Error(err)
+						return
+					}
+				}
+			})
+		}
 		wg.Wait()
-		if sum, getErr := other.Get(t.Context()); errors.Join(err, getErr) != nil || sum != added+1 {
-			t.Errorf("the sum is %d, %v; want %d", sum, errors.Join(err, getErr), added+1)
+		var sum int64
+		for _, each := range added {
+			sum += each
+		}
+		slices.Sort(added)
+		txns, median := int64(wire.Count("^Txn|^Range")), added[n/2]
+		t.Logf("%d requests for %d additions; the median client made %d", txns, sum, median)
+		if txns > 5*sum || median < 2 {
+			t.Error("want at most 5 requests for each addition, and several additions by most clients")
+		}
+		kv := must.Have(c.Get(t.Context(), "n"))(t).KVs[0]
+		if string(kv.Value) != strconv.FormatInt(sum, 10) || kv.Version != sum {
+			t.Errorf("the sum is %s after %d writes; want %d of each", kv.Value, kv.Version, sum)
 		}
 	})
 }

@@ -41,6 +41,14 @@ func (t *term) failed(now time.Duration) {
 	t.failures++
 }
 
+// freshPart divides the TTL into the time for which a renewal counts as recent.
+const freshPart = 20
+
+// fresh reports whether the last successful renewal was sent recently.
+func (t *term) fresh(now time.Duration) bool {
+	return t.deadline+margin(t.ttl)-now >= t.ttl-t.ttl/freshPart
+}
+
 func (t *term) expired(now time.Duration) bool { return now >= t.deadline }
 
 // attempt returns the timeout for a lease renewal that is sent now. The timeout is half of the TTL,

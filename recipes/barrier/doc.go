@@ -39,10 +39,11 @@
 //
 // # Failures
 //
-// If a participant dies before a double barrier opens, it is dropped after 5 s, and the others wait
-// for a replacement. A participant that dies inside, or gives up just as the barrier opens, breaks
-// the round: the others get [ErrBroken] when they leave. A raised barrier stays raised if its owner
-// dies. A held barrier opens when the holder's lease ends.
+// If a participant dies before a double barrier opens, the others wait for a replacement. It is
+// dropped after 5 s, or after its TTL if it had only just begun to wait, as in package lock. A
+// participant that dies inside, or gives up just as the barrier opens, breaks the round: the others
+// get [ErrBroken] when they leave. A raised barrier stays raised if its owner dies. A held barrier
+// opens when the holder's lease ends.
 //
 // # Concurrency
 //

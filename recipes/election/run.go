@@ -21,8 +21,8 @@ func WithTTL(ttl time.Duration) Option {
 // function lead. The context passed to lead ends when ctx does or when the leadership is lost, and
 // lead should then return. Calls of lead never overlap.
 //
-// Run campaigns again, on a new session, if the leadership was lost or if lead returns a transient
-// error (see [sdk.IsTransient]), [ErrNotLeader] or [sdk.ErrSessionLost]. Otherwise it resigns and
+// Run campaigns again if the leadership was lost or if lead returns a transient error
+// (see [sdk.IsTransient]), [ErrNotLeader] or [sdk.ErrSessionLost]. Otherwise it resigns and
 // returns lead's result. It also resigns if lead panics.
 //
 // A leader that has called discovery.AnnounceLeader yields if its instance or node is drained and

@@ -27,7 +27,9 @@ func WithNoWait() Option {
 // fn's error. Any number of goroutines may call Do; each call has a session to itself.
 //
 // Calls that follow each other within a second pass their sessions on, so that each needs only two
-// writes. A session that is passed on has no keys, and ends after an idle second or with the client.
+// writes. Such a session ends after an idle second or with the client; if the program exits first,
+// its lease expires and blocks nothing. If fn calls [Lock.Key], which reveals the lease, the session
+// ends with the call, and so does any key that fn has attached to it.
 //
 // Do waits through outages until ctx ends. It returns a permanent error, such as a wrong password
 // or a missing permission, at once.

@@ -5,6 +5,7 @@ package hold
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
@@ -56,8 +57,8 @@ const (
 	Close Next = iota
 	// Again closes the session and starts over with another.
 	Again
-	// Reuse lets a later call have the session, unless a key is still attached to its lease. No
-	// request that could attach or delete one may be in flight.
+	// Reuse lets a later call have the session. No key may be attached to its lease, and no request
+	// that could attach or delete one may be in flight.
 	Reuse
 )
 
@@ -86,6 +87,10 @@ func attempt(
 	ctx context.Context, c *sdk.Client, p *pool, ttl time.Duration, h Hooks, use func(*sdk.Session) (Next, error),
 ) (next Next, err error) {
 	s, repeated := p.take(ttl)
+	if s != nil && !refresh(ctx, s) {
+		go discard(s) //nolint:contextcheck // the session has its own
+		s = nil
+	}
 	if s == nil {
 		if s, err = open(ctx, c, ttl, repeated); IsOutage(err) {
 			return Again, err
@@ -94,7 +99,7 @@ func attempt(
 		}
 	}
 	defer func() {
-		if next == Reuse && repeated && isEmpty(ctx, s) && p.put(s, ttl) {
+		if next == Reuse && repeated && ctx.Err() == nil && s.Err() == nil && p.put(s, ttl) {
 			return
 		}
 		if err := closeSession(ctx, s); err != nil && h.NotRevoked != nil {
@@ -130,8 +135,15 @@ func closeSession(ctx context.Context, s *sdk.Session) error {
 // IsOutage reports whether a wait that failed with err may succeed on a new session.
 func IsOutage(err error) bool { return sdk.IsTransient(err) || errors.Is(err, sdk.ErrSessionLost) }
 
-// Session returns the session from which the context of a held resource is derived, or nil.
+// ExposedKey is the context key of an *atomic.Bool that [Session] sets.
+type ExposedKey struct{}
+
+// Session returns the session from which the context of a held resource is derived, or nil. That
+// session is not passed on to a later call.
 func Session(ctx context.Context) *sdk.Session {
+	if exposed, ok := ctx.Value(ExposedKey{}).(*atomic.Bool); ok {
+		exposed.Store(true)
+	}
 	s, _ := ctx.Value(clientinfo.SessionKey{}).(*sdk.Session)
 	return s
 }

@@ -55,8 +55,7 @@ func (p *pool) take(ttl time.Duration) (s *sdk.Session, repeated bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i, idle := range slices.Backward(p.mu.idle) {
-		// A session whose renewal is overdue might end soon after the caller has begun its work.
-		if idle.ttl == ttl && idle.Err() == nil && time.Until(idle.Deadline()) > idle.TTL()/2 {
+		if idle.ttl == ttl && idle.Err() == nil {
 			p.mu.idle = slices.Delete(p.mu.idle, i, i+1)
 			return idle.Session, true
 		}
@@ -96,11 +95,7 @@ func (p *pool) expire() {
 		if !p.mu.closed && time.Since(s.since) < idleTime {
 			return false
 		}
-		p.closing.Go(func() {
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(s.Context()), ctxutil.Grace)
-			defer cancel()
-			_ = closeSession(ctx, s.Session) // on failure, the revocation continues in the background
-		})
+		p.closing.Go(func() { discard(s.Session) })
 		return true
 	})
 	if len(p.mu.idle) > 0 {
@@ -120,16 +115,21 @@ func (p *pool) Close() {
 	p.closing.Wait()
 }
 
-// isEmpty reports whether the cluster confirms that no key is attached to the lease of s. The
-// session's user may have attached some through any client, and expects them to end with its call.
-func isEmpty(ctx context.Context, s *sdk.Session) bool {
-	if ctx.Err() != nil || s.Err() != nil {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, ctxutil.Grace)
+// discard closes a session that no call uses.
+func discard(s *sdk.Session) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.Context()), ctxutil.Grace)
 	defer cancel()
-	lease, err := s.Client().TimeToLive(ctx, s.Lease(), true)
-	return err == nil && len(lease.Keys) == 0
+	_ = closeSession(ctx, s) // on failure, the revocation continues in the background
+}
+
+// A refresher is the context of a session.
+type refresher interface{ Refresh(context.Context) bool }
+
+// refresh reports whether s has nearly its whole TTL left, if necessary after a renewal. A call then
+// survives as long an outage as it would on a new session.
+func refresh(ctx context.Context, s *sdk.Session) bool {
+	r, ok := s.Context().(refresher)
+	return ok && r.Refresh(ctx)
 }
 
 // withoutValues hides the values of a context, so that a session does not carry them to later calls.

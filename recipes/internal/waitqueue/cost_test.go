@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/client/hold"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/election"
@@ -23,8 +24,8 @@ const writes = "Grant|Revoke|DeleteRange| put | del "
 // doTurn calls lock.Do, and returns the lease of the holder's key. The function fn may be nil.
 func doTurn(t *testing.T, c *sdk.Client, fn func(lease int64), opts ...lock.Option) (lease int64) {
 	t.Helper()
-	err := lock.Do(t.Context(), c, "job", func(ctx context.Context, l *lock.Lock) error {
-		lease = must.Have(c.Get(ctx, l.Key()))(t).KVs[0].Lease
+	err := lock.Do(t.Context(), c, "job", func(ctx context.Context, _ *lock.Lock) error {
+		lease = must.Have(c.Get(ctx, "job/", sdk.WithPrefix()))(t).KVs[0].Lease
 		if fn != nil {
 			fn(lease)
 		}
@@ -64,8 +65,8 @@ func TestRepeatedCallsWriteTwiceAndLeaveNothing(t *testing.T) {
 				repeat(1)
 				wire.Count("")
 				repeat(10)
-				if n := wire.Count(writes); n != 20 {
-					t.Errorf("10 calls made %d writes; want 20", n)
+				if n := wire.Count(writes + "|TimeToLive|KeepAlive"); n != 20 {
+					t.Errorf("10 calls made %d requests; want 20", n)
 				}
 				<-time.After(1100 * time.Millisecond)
 				requireNothingLeft(t, c)
@@ -98,12 +99,15 @@ func TestASessionIsPassedOnOnlyIfItIsAsGoodAsNew(t *testing.T) {
 		m := membertest.Open(t)
 		other := m.Client(t)
 		c, wire := recipetest.Wired(t, m.Dial)
+		look := func(at func(*lock.Lock)) {
+			err := lock.Do(t.Context(), c, "job", func(_ context.Context, l *lock.Lock) error { at(l); return nil })
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
 		for name, spoil := range map[string]func(idle int64){
-			"attached key": func(int64) {
-				doTurn(t, c, func(lease int64) {
-					must.Have(other.Put(t.Context(), "job-data", nil, sdk.WithLease(lease)))(t)
-				})
-			},
+			"key seen":     func(int64) { look(func(l *lock.Lock) { l.Key() }) },
+			"session seen": func(int64) { look(func(l *lock.Lock) { hold.Session(l.Context()) }) },
 			"failed release": func(int64) {
 				doTurn(t, c, func(int64) { wire.At("DeleteRange", recipetest.Deny) })
 			},
@@ -180,30 +184,89 @@ func TestATurnAfterAShortWaitTakesTwoWritesAndOneRead(t *testing.T) {
 				})
 			}
 			contenders.Wait()
-			if n := wire.Count(writes + "|Txn|Range"); n > 90 {
-				t.Errorf("TTL %v: 30 turns took %d reads and writes; want at most 90", ttl, n)
+			want := 90
+			if ttl > 10*time.Second {
+				want += 10 // the first waiters park
+			}
+			if n := wire.Count(writes + "|Txn|Range"); n > want {
+				t.Errorf("TTL %v: 30 turns took %d reads and writes; want at most %d", ttl, n, want)
 			}
 		})
 	}
 }
 
-func TestAWaiterWithALongTTLIsParkedEarly(t *testing.T) {
-	for ttl, life := range map[time.Duration]time.Duration{
-		10 * time.Second: time.Second, time.Minute: 200 * time.Millisecond, time.Hour: 30 * time.Millisecond,
+func TestACallBeginsWithNearlyItsWholeTTL(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, wire := recipetest.Wired(t, membertest.Open(t).Dial)
+		for i := range 20 {
+			doTurn(t, c, func(lease int64) {
+				// The remaining time is rounded down to a second.
+				if left := must.Have(c.TimeToLive(t.Context(), lease, false))(t).Remaining; left < 9*time.Second {
+					t.Errorf("call %d begins with %v of 10s", i, left)
+				}
+			})
+			<-time.After(300 * time.Millisecond)
+		}
+		if n := wire.Count("Grant"); n != 2 {
+			t.Errorf("got %d grants; want 2", n)
+		}
+	})
+}
+
+func TestAWaiterParksLateOnlyIfItsTTLIsShortOrTheLockIsBusy(t *testing.T) {
+	const ms = time.Millisecond
+	for name, tc := range map[string]struct {
+		ttl     time.Duration
+		earlier string        // a lock that the client was granted before
+		waited  time.Duration // how long it waited for that lock
+		ago     time.Duration
+		late    bool
+	}{
+		"default TTL":        {ttl: 10 * time.Second, late: true},
+		"long TTL":           {ttl: 11 * time.Second},
+		"after a short wait": {time.Hour, "job", 100 * ms, time.Second, true},
+		"after no wait":      {time.Hour, "job", 0, 0, false},
+		"after a long wait":  {time.Hour, "job", 2 * time.Second, 0, false},
+		"long after a wait":  {time.Hour, "job", 100 * ms, 3 * time.Second, false},
+		"after another lock": {time.Hour, "other", 100 * ms, 0, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := membertest.Open(t).Client(t)
-			held := must.Have(lock.NewMutex(longSession(t, c), "job").Lock(t.Context()))(t)
-			s := recipetest.Session(t, c, sdk.WithTTL(ttl))
-			done := make(chan error)
-			go func() { _, err := lock.NewMutex(s, "job").Lock(t.Context()); done <- err }()
-			<-time.After(life)
-			if keys := must.Have(c.TimeToLive(t.Context(), s.Lease(), true))(t).Keys; len(keys) != 0 {
-				t.Errorf("TTL %v: %q is still on the session's lease after %v", ttl, keys, life)
+			m := membertest.Open(t)
+			c, holder := m.Client(t), longSession(t, m.Client(t))
+			s := recipetest.Session(t, c, sdk.WithTTL(tc.ttl))
+			// turn lets s take a turn after the holder, who calls meanwhile before it releases the lock.
+			turn := func(name string, meanwhile func()) {
+				held := must.Have(lock.NewMutex(holder, name).Lock(t.Context()))(t)
+				done := make(chan error)
+				go func() {
+					l, err := lock.NewMutex(s, name).Lock(t.Context())
+					if err == nil {
+						err = l.Unlock(t.Context())
+					}
+					done <- err
+				}()
+				meanwhile()
+				if err := errors.Join(held.Unlock(t.Context()), <-done); err != nil {
+					t.Error(err)
+				}
 			}
-			if err := errors.Join(held.Unlock(t.Context()), <-done); err != nil {
-				t.Error(err)
+			if tc.waited > 0 {
+				turn(tc.earlier, func() { <-time.After(tc.waited) })
+			} else if tc.earlier != "" {
+				if err := must.Have(lock.NewMutex(s, tc.earlier).Lock(t.Context()))(t).Unlock(t.Context()); err != nil {
+					t.Fatal(err)
+				}
 			}
+			<-time.After(tc.ago)
+			parkedAfter := func(d time.Duration) bool {
+				<-time.After(d)
+				return len(must.Have(c.TimeToLive(t.Context(), s.Lease(), true))(t).Keys) == 0
+			}
+			turn("job", func() {
+				if early, late := parkedAfter(30*ms), parkedAfter(time.Second); early == tc.late || !late {
+					t.Errorf("%s: parked after 30 ms: %t, after a second: %t", name, early, late)
+				}
+			})
 			synctest.Wait() // wait until the short lease is revoked
 		})
 	}

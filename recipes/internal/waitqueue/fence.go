@@ -22,7 +22,7 @@ const fenceTime = 4 * time.Second
 
 // narrowGrants caches the clients and prefixes whose permissions do not cover a fence key. An
 // evicted entry costs only one more denied request.
-var narrowGrants [1024]atomic.Pointer[queueUser]
+var narrowGrants [userSlots]atomic.Pointer[queueUser]
 
 // queueUser identifies a client of one wait queue. It uses a weak pointer, so that a later client
 // that is allocated at the same address does not compare equal.
@@ -31,15 +31,17 @@ type queueUser struct {
 	prefix string
 }
 
-func narrowSlot(c Config) (*atomic.Pointer[queueUser], queueUser) {
-	user := queueUser{weak.Make(c.Session.Client()), c.Prefix}
-	return &narrowGrants[maphash.Comparable(grantSeed, user)%uint64(len(narrowGrants))], user
-}
+func userOf(c Config) queueUser { return queueUser{weak.Make(c.Session.Client()), c.Prefix} }
+
+// userSlots is the size of a cache that is indexed by queueUser.slot.
+const userSlots = 1024
+
+func (u queueUser) slot() uint64 { return maphash.Comparable(grantSeed, u) % userSlots }
 
 // hasNarrowGrant reports whether the client is known to lack permission for the queue's fence keys.
 func hasNarrowGrant(c Config) bool {
-	slot, user := narrowSlot(c)
-	known := slot.Load()
+	user := userOf(c)
+	known := narrowGrants[user.slot()].Load()
 	return known != nil && *known == user
 }
 
@@ -74,8 +76,8 @@ func (p *Waiter) writeFenced(ctx context.Context, t sdk.Txn) (sdk.TxnResult, err
 	}
 	p.fence = ""
 	if r, err = p.write(ctx, t); err == nil {
-		slot, user := narrowSlot(p.cfg)
-		slot.Store(&user)
+		user := userOf(p.cfg)
+		narrowGrants[user.slot()].Store(&user)
 	}
 	return r, err
 }

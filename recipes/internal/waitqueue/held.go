@@ -85,8 +85,11 @@ func (h *Held) Context() context.Context { return &h.public }
 // Token returns the fencing token, which is based on the key's create revision.
 func (h *Held) Token() sdk.Token { return h.token }
 
-// Key returns the holder's key.
-func (h *Held) Key() string { return h.waiter.Key }
+// Key returns the holder's key, which reveals its lease.
+func (h *Held) Key() string {
+	h.waiter.exposed.Store(true)
+	return h.waiter.Key
+}
 
 // Guard returns comparisons that succeed as long as the key exists.
 func (h *Held) Guard() []sdk.Cmp { return h.waiter.Guard() }

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/musterhq/muster/internal/client/hold"
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -25,6 +26,9 @@ type heldContext struct {
 }
 
 func (c *heldContext) Value(key any) any {
+	if key == (hold.ExposedKey{}) {
+		return &c.held.waiter.exposed
+	}
 	v := c.held.value(c.Context, key)
 	if v == nil && c.held.caller != nil {
 		return c.held.caller.Value(key)
@@ -48,7 +52,7 @@ func Loss(ctx context.Context) error {
 	if err, ok := ctx.Value(lossKey{}).(error); ok {
 		return err
 	}
-	if s := hold.Session(ctx); s != nil && s.Err() != nil {
+	if s, ok := ctx.Value(clientinfo.SessionKey{}).(*sdk.Session); ok && s.Err() != nil {
 		return s.Err()
 	}
 

@@ -15,22 +15,12 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// parkDelay returns how long a waiter's key stays on a session's lease with the given TTL before it
-// is parked, that is, moved to a short lease. A wait that ends sooner needs no additional writes,
-// but a waiter that dies sooner blocks the queue for the whole TTL. The product of delay and TTL is
-// therefore constant: the delay is 900 ms for a TTL of up to 10 s, and 150 ms for a minute. It is
-// at least 20 ms.
-func parkDelay(ttl time.Duration) time.Duration {
-	const longest = 900 * time.Millisecond
-	delay := time.Duration(float64(10*longest) / ttl.Seconds())
-	return min(max(delay, 20*time.Millisecond), longest)
-}
-
 // errExpired means that a waiter lost its place because its short lease was not renewed in time.
 var errExpired = errors.New("the waiter's key expired because its lease was not renewed in time")
 
 // parking is the state of a key that waits on a short lease.
 type parking struct {
+	began   time.Time       // when the wait began; zero if there was none, or the key cannot be parked
 	due     time.Time       // when to park the key or write a mark for it
 	lease   *shortLease     // the short lease in use; nil after Waiter.unpark
 	revoked <-chan struct{} // closed once Waiter.unpark has revoked the short lease
@@ -48,7 +38,8 @@ func (p *Waiter) Block(ctx context.Context, watch func(context.Context) error) e
 		return watch(ctx)
 	}
 	if p.parking.due.IsZero() {
-		p.parking.due = time.Now().Add(parkDelay(p.cfg.Session.TTL()))
+		p.parking.began = time.Now()
+		p.parking.due = p.parking.began.Add(parkDelay(p.cfg))
 	}
 	watching, stop := context.WithCancel(ctx)
 	defer stop()

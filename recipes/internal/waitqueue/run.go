@@ -68,10 +68,11 @@ func (t Task) Backoff(ctx context.Context) error {
 }
 
 // settled reports whether the waiter was turned away or has deleted its key, and no delayed request
-// can affect a later waiter on its session. A key that is named after the lease would be reused.
+// can affect a later waiter on its session. A key that is named after the lease would be reused,
+// and a holder that knows the lease may have attached keys to it, or may revoke it later.
 func (p *Waiter) settled() bool {
 	turnedAway := p.Rev == 0 && p.head.Key != ""
-	return p.unique && p.doubts == 0 && (turnedAway || p.released.Load())
+	return p.unique && p.doubts == 0 && !p.exposed.Load() && (turnedAway || p.released.Load())
 }
 
 func (t Task) attempt(ctx context.Context, c Config) (started bool, lost, err error) {

@@ -97,6 +97,7 @@ type Waiter struct {
 	removals atomic.Int32 // attempts to delete the key
 	missing  atomic.Bool  // the first attempt to delete the key found that it was already gone
 	released atomic.Bool  // the first attempt to delete the held key was confirmed
+	exposed  atomic.Bool  // the holder may know the session's lease
 }
 
 func newWaiter(c Config) *Waiter {
@@ -262,6 +263,7 @@ func (p *Waiter) acquire(ctx context.Context, get func(context.Context) error) (
 		return nil, err
 	}
 	p.unpark()
+	p.recordWait()
 	p.cfg.Grants.add(p)
 	return p, nil
 }

@@ -34,7 +34,8 @@ func lockCommand(g *globals) *cobra.Command {
 		Short: "Hold a lock, or run a command under it",
 		Long: `Acquire a lock. Waiters are served in order of arrival. Print the lock's key and hold the lock until
 Ctrl-C, or run COMMAND, hold the lock until it exits, and exit with its exit code. A waiter that
-dies is removed from the wait queue after about 5 s.
+dies is removed from the wait queue after about 5 s, or after its TTL if it had only just begun to
+wait.
 
 With --no-wait, the exit code is 75 if the lock is taken. To run a cron job once although the hosts'
 clocks differ, use --min-hold: more than that difference, and well under the job's period.

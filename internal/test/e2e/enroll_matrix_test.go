@@ -227,12 +227,15 @@ func (x *hostMatrix) checkGRPC(t *testing.T, calls []forbiddenCall) {
 	// These methods are served only over gRPC.
 	const appendMethod, resolveMethod = "musterpb.Sequence/Append", "musterpb.Sequence/Resolve"
 	others, values := []byte(othersService+"/web-1-"), [][]byte{[]byte(`{"node":"web"}`)}
-	leased := &musterpb.AppendRequest{Prefix: []byte("/app/s/"), Values: values, Lease: x.othersLease}
+	// A request without a valid position would have no effect, and so need no permission to write.
+	since := &musterpb.SequencePosition{Revision: x.admin.get(t, othersInstance).ModRevision}
+	leased := &musterpb.AppendRequest{Prefix: []byte("/app/s/"), Values: values, Lease: x.othersLease, Since: since}
+	lost := &musterpb.ResolveRequest{Prefix: others, Since: since, Count: 1, Digest: make([]byte, 32)}
 	calls = append(slices.Clip(calls), []forbiddenCall{
 		{method: "musterpb.Presence/Hold", request: presence.Hello{Lease: x.othersLease}.Message()},
-		{method: appendMethod, request: &musterpb.AppendRequest{Prefix: others, Values: values}},
+		{method: appendMethod, request: &musterpb.AppendRequest{Prefix: others, Values: values, Since: since}},
 		{method: appendMethod, request: leased},
-		{method: resolveMethod, request: &musterpb.ResolveRequest{Prefix: others, Count: 1, Digest: make([]byte, 32)}},
+		{method: resolveMethod, request: lost},
 	}...)
 	for _, call := range calls {
 		requireDenied(t, x.self, call.method, call.request)

@@ -29,6 +29,8 @@ type publishLoad struct {
 	name string
 	out  *program.Output
 	stop func()
+	// mayStarve is set while the load makes conditional writes, and others use the append command.
+	mayStarve bool
 }
 
 func startPublishLoad(t *testing.T, name string, goroutines int, client *sdk.Client) *publishLoad {
@@ -57,10 +59,11 @@ func startReleasedLoad(t *testing.T, binary string, endpoints ...string) *publis
 	return l
 }
 
-// awaitPublications waits until each load has had more calls acknowledged.
+// awaitPublications waits until each load that cannot starve has had more calls acknowledged.
 func awaitPublications(t *testing.T, loads []*publishLoad) {
 	t.Helper()
-	awaitResults(t, loads, pubload.Published)
+	fed := slices.DeleteFunc(slices.Clone(loads), func(l *publishLoad) bool { return l.mayStarve })
+	awaitResults(t, fed, pubload.Published)
 }
 
 func awaitResults(t *testing.T, loads []*publishLoad, result string) {
@@ -84,7 +87,16 @@ type restorePeriod struct{ from, to int64 }
 // those of an abandoned call together or not at all. It returns the number of calls with each result.
 func checkPublications(t *testing.T, c *sdk.Client, loads []*publishLoad, restores []restorePeriod) map[string]int {
 	t.Helper()
+	var starved []*publishLoad
 	for _, l := range loads {
+		if l.mayStarve {
+			starved = append(starved, l)
+		} else {
+			l.stop()
+		}
+	}
+	awaitResults(t, starved, pubload.Published) // they recover once the topic is quiet
+	for _, l := range starved {
 		l.stop()
 	}
 
@@ -261,7 +273,8 @@ func TestPublishersUnderFaults(t *testing.T) {
 	}
 
 	if *recipesFor > 0 {
-		s.loads = append(s.loads, startReleasedLoad(t, released, s.Endpoints()...))
+		earlier := startReleasedLoad(t, released, s.Endpoints()...)
+		s.loads = append(s.loads, earlier)
 		faults = append(faults, s.freezeLeader, s.freezeMember)
 		switchRelease := func() {
 			m := s.anyMember()
@@ -269,6 +282,7 @@ func TestPublishersUnderFaults(t *testing.T) {
 			s.kill(m)
 		}
 		s.inject(*recipesFor/3, append([]func(){switchRelease}, faults...)...)
+		earlier.mayStarve = true
 		for _, m := range s.Members {
 			m.Program, m.Env = muster, nil
 			s.kill(m)

@@ -259,6 +259,7 @@ func (u *upgrade) change(t *testing.T, m *Member, to string) {
 	m.Stop(t)
 	m.Program = to
 	m.Start(t)
+	u.markStarving()
 	u.awaitProgress(t)
 }
 

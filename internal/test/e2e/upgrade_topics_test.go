@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,6 +20,17 @@ func (u *upgrade) startPublishers(t *testing.T) {
 	u.publishers = append(u.publishers, startPublishLoad(t, "direct", 2, sdkClient(t, nil, u.Endpoints()...)))
 	for _, a := range u.agents {
 		u.publishers = append(u.publishers, startPublishLoad(t, a.node, 1, sdkClient(t, nil, a.etcd)))
+	}
+}
+
+// markStarving notes whether the level may rise. Publishers and agents of the earlier release cannot
+// use the append command, so the upgrade guide holds the level for their sake.
+func (u *upgrade) markStarving() {
+	if slices.ContainsFunc(u.Members, func(m *Member) bool { return m.Program != muster || m.Env != nil }) {
+		return
+	}
+	for _, l := range u.publishers {
+		l.mayStarve = l.name == releasedLoad || l.name == u.agents[1].node
 	}
 }
 

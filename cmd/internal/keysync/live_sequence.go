@@ -13,18 +13,16 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/musterhq/muster/internal/base/lazyregexp"
+	stored "github.com/musterhq/muster/internal/protocol/sequence"
 	"github.com/musterhq/muster/sdk"
 )
 
 // Topics and counters hand out numbers, which must not repeat. See packages recipes/topic and
 // recipes/counter for their keys.
 
-const tailName = "tail"
+const tailName = stored.TailName
 
-var (
-	tailValue   = lazyregexp.New(`^\{"seq":\d+,"bytes":\d+,"cut":\d+[,}]`)
-	messageName = lazyregexp.New(`^/log/([0-9a-f]{16})-[0-9a-f]{8}$`)
-)
+var tailValue = lazyregexp.New(`^\{"seq":\d+,"bytes":\d+,"cut":\d+[,}]`)
 
 // A tail is the end of a topic's log.
 type tail struct {
@@ -67,13 +65,11 @@ func isBehind(value, wanted []byte) bool {
 
 // parseMessageKey returns the prefix of a message's topic, and the message's sequence number.
 func parseMessageKey(key string) (topic string, seq int64, ok bool) {
-	i := strings.LastIndex(key, "/log/")
-	m := messageName.FindStringSubmatch(key[max(i, 0):])
-	if m == nil {
+	topic = key[:strings.LastIndex(key, "/"+stored.LogName)+1]
+	if seq, _, ok = stored.ParseKey(topic, key); !ok || topic == "" {
 		return "", 0, false
 	}
-	seq, err := strconv.ParseInt(m[1], 16, 64)
-	return key[:i+1], seq, err == nil
+	return topic, seq, true
 }
 
 // topicOf returns the prefix of the topic that a key may belong to.
@@ -83,6 +79,10 @@ func topicOf(key string, value []byte) (string, bool) {
 	}
 	if strings.HasSuffix(key, "/"+tailName) && tailValue.Match(value) {
 		return strings.TrimSuffix(key, tailName), true
+	}
+	// Without its fence, a topic could execute a request that a publisher has given up and repeated.
+	if strings.HasSuffix(key, "/"+stored.FenceName) && len(value) == 0 {
+		return strings.TrimSuffix(key, stored.FenceName), true
 	}
 	i := strings.LastIndex(key, "/cursors/")
 	return key[:i+1], i >= 0 && numberPair.Match(value)
@@ -182,7 +182,7 @@ func (k *protector) restoreTopic(ctx context.Context, topic string, changes []*C
 		_, seq, isMessage := parseMessageKey(c.Key)
 		switch {
 		case c.kind == sequence, c.skip != "":
-		case !isMessage && end.Seq == 0: // it only looks like a cursor
+		case !isMessage && end.Seq == 0: // it only looks like a cursor or a fence
 		case !isMessage:
 			c.onlyIfMissing(record)
 		case c.Action != Create:

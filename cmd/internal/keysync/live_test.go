@@ -251,6 +251,19 @@ func TestALiveTopicIsLeftAlone(t *testing.T) {
 	})
 }
 
+func TestATopicKeepsItsFence(t *testing.T) {
+	eachWayBack(t, func(r *rig, mark func() func() *Plan) {
+		r.publish(topic.New(r.client, "/app/t"), "a")
+		goBack := mark()
+		r.put("/app/t/fence", "")
+		r.put("/app/garden/fence", "")
+
+		goBack()
+		r.expect("/app/t/fence", map[string]string{"/app/t/fence": ""})
+		r.expect("/app/garden/", map[string]string{})
+	})
+}
+
 func TestADeletedTopicContinuesAfterItsHighestNumber(t *testing.T) {
 	eachWayBack(t, func(r *rig, mark func() func() *Plan) {
 		news := topic.New(r.client, "/app/t")

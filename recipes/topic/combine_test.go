@@ -238,7 +238,9 @@ func (k contextTokens) Token(ctx context.Context) (string, error) {
 
 func (contextTokens) Refused(context.Context, string) bool { return false }
 
-func TestCallsOfDifferentUsersAreNotCombined(t *testing.T) {
+func TestCallsOfDifferentUsersAreNotCombined(t *testing.T) { onBothRoutes(t, checkUsers) }
+
+func checkUsers(t *testing.T, held bool) {
 	withMetadata := func(ctx context.Context, token string) context.Context {
 		return metadata.AppendToOutgoingContext(ctx, "token", token)
 	}
@@ -256,7 +258,7 @@ func TestCallsOfDifferentUsersAreNotCombined(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				m := membertest.Open(t)
+				m := openMember(t, held)
 				r := &rig{T: t, store: m.EnableAuth(t, "writer", "reader")}
 				membertest.Grant(t, r.store, "writer", authpb.READWRITE, "t/")
 				membertest.Grant(t, r.store, "reader", authpb.READ, "t/")

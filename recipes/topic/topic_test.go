@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+	"google.golang.org/grpc"
 
+	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
@@ -36,6 +38,7 @@ func TestTopic(t *testing.T) {
 		} {
 			t.Run(tc.name, func(t *testing.T) { tc.test(t, c) })
 		}
+		t.Run("only Muster is asked to append", func(t *testing.T) { askedToAppend(t, cluster) })
 		t.Run("a lost response changes neither the log nor the sequence number", func(t *testing.T) { lostAnswers(t, cluster) })
 	})
 }
@@ -279,5 +282,22 @@ func lostAnswers(t *testing.T, cluster *mustertest.Cluster) {
 				t.Fatalf("another publisher's message is not number %d", last)
 			}
 		}
+	}
+}
+
+func askedToAppend(t *testing.T, cluster *mustertest.Cluster) {
+	asked := false
+	note := grpc.WithChainStreamInterceptor(func(
+		ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer,
+		opts ...grpc.CallOption,
+	) (grpc.ClientStream, error) {
+		asked = true
+		return open(ctx, desc, cc, method, opts...)
+	})
+	c := cluster.Open(sdk.Config{Internal: clientinfo.Options{Dial: []grpc.DialOption{note}}})
+	revision(t, c) // the client learns which server it has
+	publish(t, topic.New(c, "asked"), "a")
+	if isMuster := c.History() != ""; asked != isMuster {
+		t.Errorf("a stream was opened: %v, want %v", asked, isMuster)
 	}
 }

@@ -180,7 +180,9 @@ func (c *Client) run(ctx context.Context) error {
 	defer helpers.Wait()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	s := &stream{timeout: clientinfo.Timeout(c.store.Conn()), wake: make(chan struct{}, 1), waiting: map[uint64]waiter{}}
+	s := &stream{
+		timeout: clientinfo.Timeout(c.store.Conn()), wake: make(chan struct{}, 1), waiting: map[uint64]waiter{},
+	}
 	helpers.Go(func() { cancel(c.supervise(ctx, s)) })
 	conn, err := musterpb.NewQueueClient(c.store.Conn()).Dispatch(ctx)
 	if err != nil {

@@ -28,6 +28,6 @@
 //
 // A Counter is safe for concurrent use, and serializes its additions. When many clients add at
 // once, one succeeds per round trip, so a counter is not suitable for high rates. Clients that have
-// met in a conflict pause between attempts, winners too, for a few round trips for each rival. A
-// client that adds in a loop can still starve a more distant one.
+// met in a conflict pause between attempts, for a few round trips for each rival. A client that
+// adds in a loop can still starve a more distant one.
 package counter

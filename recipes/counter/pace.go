@@ -13,6 +13,8 @@ import (
 const (
 	// roundTripsEach is the mean pause for each rival, in round trips.
 	roundTripsEach = 2.5
+	// A winner with at most fewRivals does not pause, which would only leave the counter idle.
+	fewRivals = 12
 	// memory is the part of the rivals that is remembered from one addition to the next.
 	memory    = 0.9
 	maxRivals = 512
@@ -24,9 +26,10 @@ const (
 // Attempts come in pairs. The first uses a remembered value, so its failure says only that someone
 // has added since. It reads the current value, and the second follows at once. The counter is
 // contended if that fails too, or if someone gets in between two additions that follow each other
-// directly. From then on the client pauses after every pair, whether it has won or lost, in
-// proportion to the number of its rivals: the other Counters that have recently added. It forgets
-// them gradually while it keeps adding, and at once if it stays away for longer than its pause.
+// directly. From then on the client pauses after every pair that it loses, in proportion to the number
+// of its rivals: the other Counters that have recently added. If they are many, it pauses after a win
+// too. It forgets them gradually while it keeps adding, and at once if it stays away for longer than
+// its pause.
 type pace struct {
 	due       time.Time     // when the next pair may begin
 	rivals    float64       // less than a half if the counter is not contended
@@ -76,7 +79,7 @@ func (p *pace) lost(took time.Duration, seen int64, rivals []sdk.OpResult) {
 }
 
 // won records a successful attempt.
-func (p *pace) won(took time.Duration) { p.pause(p.rivals, took) }
+func (p *pace) won(took time.Duration) { p.pause(p.rivals-fewRivals, took) }
 
 func (p *pace) pause(rivals float64, took time.Duration) {
 	// One of the attempts may have waited through an outage.

@@ -116,3 +116,28 @@ func TestClientsThatAddInALoopTakeTurnsCheaply(t *testing.T) {
 		}
 	})
 }
+
+func TestAFewClientsThatAddInALoopDoNotPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const n, each = 4, 20
+		c, wire := distant(t, membertest.Open(t), time.Millisecond)
+		var wg sync.WaitGroup
+		began := time.Now()
+		for range n {
+			wg.Go(func() {
+				one := counter.New(recipetest.Session(t, c), "n")
+				for range each {
+					if _, err := one.Add(t.Context(), 1); err != nil {
+						t.Error(err)
+					}
+				}
+			})
+		}
+		wg.Wait()
+
+		// Without pauses, one addition succeeds in each round trip.
+		if took, want := time.Since(began), (n*each+10)*2*time.Millisecond; took > want {
+			t.Errorf("%d additions took %v and %d requests; want at most %v", n*each, took, wire.Count("^Txn"), want)
+		}
+	})
+}

@@ -27,10 +27,10 @@
 //
 // A waiting key moves to a 5 s lease until its turn comes, so a waiter that dies, is cut off or
 // loses its permission delays others by about 5 s. Before the move, it delays them by its session's
-// TTL. The key moves after 20 ms, or after 900 ms if the TTL is at most 10 s or the client has got
-// the lock after a short wait within the last 2 s. A waiter that comes back later rejoins the queue
-// at its end. An outage of the whole cluster keeps the order only if it is shorter than the
-// sessions' TTL; after a longer one, [Do] joins the queue again with a new session.
+// TTL. The key moves after 20 ms, or after 900 ms if the TTL is at most 10 s; at most 30 s if the
+// client has got the lock after a short wait within the last 2 s. A waiter that comes back later
+// rejoins the queue at its end. An outage of the whole cluster keeps the order only if it is shorter
+// than the sessions' TTL; after a longer one, [Do] joins the queue again with a new session.
 //
 // A waiter also gets its turn while the store is full. In three cases a waiting key stays on the
 // session's lease instead of moving: with [WithSessionKey], if the store is full when the wait

@@ -57,8 +57,8 @@ const (
 	Close Next = iota
 	// Again closes the session and starts over with another.
 	Again
-	// Reuse lets a later call have the session. No key may be attached to its lease, and no request
-	// that could attach or delete one may be in flight.
+	// Reuse lets a later call have the session, unless a key is attached to its lease. No request that
+	// could attach or delete one may be in flight.
 	Reuse
 )
 
@@ -99,7 +99,7 @@ func attempt(
 		}
 	}
 	defer func() {
-		if next == Reuse && repeated && ctx.Err() == nil && s.Err() == nil && p.put(s, ttl) {
+		if next == Reuse && repeated && isEmpty(ctx, s) && p.put(s, ttl) {
 			return
 		}
 		if err := closeSession(ctx, s); err != nil && h.NotRevoked != nil {

@@ -132,6 +132,18 @@ func refresh(ctx context.Context, s *sdk.Session) bool {
 	return ok && r.Refresh(ctx)
 }
 
+// isEmpty reports whether the cluster confirms that no key is attached to the lease of s. A holder
+// can find its lease in any listing of keys, and expects the keys that it attaches to end with its call.
+func isEmpty(ctx context.Context, s *sdk.Session) bool {
+	if ctx.Err() != nil || s.Err() != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, ctxutil.Grace)
+	defer cancel()
+	lease, err := s.Client().TimeToLive(ctx, s.Lease(), true)
+	return err == nil && len(lease.Keys) == 0
+}
+
 // withoutValues hides the values of a context, so that a session does not carry them to later calls.
 type withoutValues struct{ context.Context }
 

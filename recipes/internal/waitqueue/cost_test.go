@@ -65,7 +65,7 @@ func TestRepeatedCallsWriteTwiceAndLeaveNothing(t *testing.T) {
 				repeat(1)
 				wire.Count("")
 				repeat(10)
-				if n := wire.Count(writes + "|TimeToLive|KeepAlive"); n != 20 {
+				if n := wire.Count(writes + "|KeepAlive"); n != 20 {
 					t.Errorf("10 calls made %d requests; want 20", n)
 				}
 				<-time.After(1100 * time.Millisecond)
@@ -106,6 +106,11 @@ func TestASessionIsPassedOnOnlyIfItIsAsGoodAsNew(t *testing.T) {
 			}
 		}
 		for name, spoil := range map[string]func(idle int64){
+			"attached key": func(int64) {
+				doTurn(t, c, func(lease int64) {
+					must.Have(other.Put(t.Context(), "job-data", nil, sdk.WithLease(lease)))(t)
+				})
+			},
 			"key seen":     func(int64) { look(func(l *lock.Lock) { l.Key() }) },
 			"session seen": func(int64) { look(func(l *lock.Lock) { hold.Session(l.Context()) }) },
 			"failed release": func(int64) {
@@ -161,7 +166,7 @@ func TestACallHasItsOwnTTLAndValues(t *testing.T) {
 }
 
 func TestATurnAfterAShortWaitTakesTwoWritesAndOneRead(t *testing.T) {
-	for _, ttl := range []time.Duration{10 * time.Second, time.Minute} {
+	for _, ttl := range []time.Duration{10 * time.Second, 30 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			c, wire := recipetest.Wired(t, membertest.Open(t).Dial)
 			s := recipetest.Session(t, c, sdk.WithTTL(ttl))
@@ -224,11 +229,12 @@ func TestAWaiterParksLateOnlyIfItsTTLIsShortOrTheLockIsBusy(t *testing.T) {
 	}{
 		"default TTL":        {ttl: 10 * time.Second, late: true},
 		"long TTL":           {ttl: 11 * time.Second},
-		"after a short wait": {time.Hour, "job", 100 * ms, time.Second, true},
-		"after no wait":      {time.Hour, "job", 0, 0, false},
-		"after a long wait":  {time.Hour, "job", 2 * time.Second, 0, false},
-		"long after a wait":  {time.Hour, "job", 100 * ms, 3 * time.Second, false},
-		"after another lock": {time.Hour, "other", 100 * ms, 0, false},
+		"after a short wait": {30 * time.Second, "job", 100 * ms, time.Second, true},
+		"busy, and long TTL": {time.Minute, "job", 100 * ms, time.Second, false},
+		"after no wait":      {30 * time.Second, "job", 0, 0, false},
+		"after a long wait":  {30 * time.Second, "job", 2 * time.Second, 0, false},
+		"long after a wait":  {30 * time.Second, "job", 100 * ms, 3 * time.Second, false},
+		"after another lock": {30 * time.Second, "other", 100 * ms, 0, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			m := membertest.Open(t)

@@ -10,6 +10,8 @@ const (
 	lateDelay  = 900 * time.Millisecond
 	// shortTTL is the longest TTL for which a dead waiter may block any queue.
 	shortTTL = 2 * ParkTTL
+	// busyTTL is the same for a busy queue. It is the default of the HTTP API.
+	busyTTL = 30 * time.Second
 	// busyTime is how long a queue counts as busy after a short wait in it.
 	busyTime = 2 * time.Second
 )
@@ -25,12 +27,16 @@ type shortWait struct {
 
 // parkDelay returns how long a waiter's key stays on its session's lease before it is parked, that
 // is, moved to a short lease. A wait that ends sooner needs no additional writes, but a waiter that
-// dies sooner blocks the queue for its whole TTL. That is acceptable if the TTL is short, or if the
-// client takes turns so quickly that it might as well have died as the holder.
+// dies sooner blocks the queue for its whole TTL. That is acceptable if the TTL is short, or if it is
+// moderate and the client takes turns so quickly that it might as well have died as the holder.
 func parkDelay(c Config) time.Duration {
-	if c.Session.TTL() <= shortTTL {
+	switch ttl := c.Session.TTL(); {
+	case ttl <= shortTTL:
 		return lateDelay
+	case ttl > busyTTL:
+		return earlyDelay
 	}
+
 	user := userOf(c)
 	if last := shortWaits[user.slot()].Load(); last != nil && last.user == user && time.Since(last.ended) < busyTime {
 		return lateDelay

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/core/machine"
 )
 
 // Release 0.1.0 wrote the three data directories of this sample, at feature level 1. The member m3
@@ -40,7 +42,6 @@ func TestThreeMembersWithTheFirstReleasedDataOpenWhileOneIsDead(t *testing.T) {
 		if first := get(t, cl, "app/a", clientv3.WithRev(2)).Kvs; len(first) != 1 || string(first[0].Value) != "1" {
 			t.Errorf("%s has %v at revision 2", m.Name, first)
 		}
-		awaitLatestLevel(t, m)
 	}
 
 	const stored = "app/a=3@4 leased=false; app/late=4@5 leased=false; app/leased=2@3 leased=true; "
@@ -50,7 +51,11 @@ func TestThreeMembersWithTheFirstReleasedDataOpenWhileOneIsDead(t *testing.T) {
 	requireData(members[1], stored)
 	put(t, connect(t, members[1].Client), "app/new", "5")
 
+	// A majority raises the level only to the floor, because the dead member may support no more.
+	awaitLevel(t, float64(machine.Floor), members[:2]...)
+
 	// The dead member may still return, and catches up.
 	members[2].Launch(t)
 	requireData(members[2], stored+"app/new=5@6 leased=false; ")
+	awaitLatestLevel(t, members...)
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/musterhq/muster/internal/process/systemd"
 	"github.com/musterhq/muster/internal/testutil/paste"
@@ -172,6 +173,9 @@ func TestAnArchiveBelongsToOneCluster(t *testing.T) {
 	}
 	put(t, connect(t, production.Endpoints()...), "owner", "production")
 	backUp(production, archives[0], "took a base")
+	// Timelines are ordered by their names, which have the time in seconds.
+	second := time.Now().Unix()
+	eventually(t, "the next second begins", func() bool { return time.Now().Unix() > second })
 	wantFinalExit(t, launch(staging, archives[0]), "its own archive with another --to")
 	backUp(staging, archives[1], "took a base")
 

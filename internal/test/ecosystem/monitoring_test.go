@@ -129,6 +129,7 @@ etcd_server_proposals_applied_total etcd_server_proposals_committed_total etcd_s
 var mayStayZero = []string{
 	// Appears only after hundreds of registrations are lost.
 	"muster_leases_suspect",
+	"muster_server_memory_full",                        // set only while clients are refused
 	"muster_server_overloaded",                         // set only while many hosts wait
 	"muster_watch_fell_behind_total",                   // appears only after a client has stalled
 	"etcd_debugging_mvcc_slow_watcher_total",           // appears only after a client has stalled

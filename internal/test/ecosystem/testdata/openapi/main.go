@@ -35,7 +35,7 @@ func main() {
 		log.Fatal(err)
 	}
 	first, ttl, any := 0, int64(60), &[]string{"any"}
-	registered, err := c.RegisterWithResponse(ctx, "web", "one", Registration{
+	registered, err := c.RegisterWithResponse(ctx, "web", "one", nil, Registration{
 		Endpoints: []Endpoint{{Addr: "10.0.0.7", Port: 80}}, Tags: &[]string{"a", "b"}, Priority: &first, Ttl: &ttl,
 	})
 	grant := must(registered.JSON200, registered.JSONDefault, err)

@@ -88,7 +88,7 @@ func (t *Topic) send(ctx context.Context, request *musterpb.AppendRequest) (r *m
 		}
 		s.end(ctx.Err())
 	})
-	defer func() {
+	defer func() { //nolint:contextcheck // a kept stream outlives ctx
 		if stop() && err == nil && shared {
 			t.keepStream(s)
 		} else {

@@ -63,7 +63,7 @@ each, from queues with and without 10,000 delayed items.
 "Txn calls" counts the clients' calls, including those that write nothing. "Revisions" counts all writes, including the transactions
 in which the member batches the requests of a busy queue.`,
 		Example: `  muster bench recipes --parts queue,topic --duration 5s
-  make bench-recipes PARTS=lock ARGS='--calls do --members 3 --contenders 50 --profiles /tmp/profiles'`,
+  make bench-recipes PARTS=lock ARGS='--calls do --members 3 --profiles /tmp/p'`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx, stop := interruptible(cmd)

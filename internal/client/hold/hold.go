@@ -118,7 +118,7 @@ func open(ctx context.Context, c *sdk.Client, ttl time.Duration, pooled bool) (*
 		opts = append(opts, sdk.WithTTL(ttl))
 	}
 	if pooled {
-		ctx = withoutValues{ctx}
+		return sdk.NewSession(withoutValues{ctx}, c, opts...) //nolint:contextcheck // it wraps ctx
 	}
 	return sdk.NewSession(ctx, c, opts...)
 }

@@ -71,6 +71,11 @@ func TestDoRunsEachFunctionOnceAcrossAnOutage(t *testing.T) {
 		if ran.Load() != 8 || lost.Load() != 1 {
 			t.Errorf("%d functions ran and %d lost the lock; want 8 and 1", ran.Load(), lost.Load())
 		}
+		if keys := countKeys(t, c, "job"); keys != 0 {
+			t.Errorf("%d keys are left", keys)
+		}
+
+		<-time.After(1100 * time.Millisecond) // the client keeps an empty lease for its next call
 		requireNothingLeft(t, c)
 	})
 }

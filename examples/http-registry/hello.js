@@ -1,5 +1,5 @@
 // Registers itself with Muster over HTTP, and looks up the services python-hello and java-hello.
-// It needs Node 18 or later, and no packages. See docs/reference/http.md.
+// It needs Node.js 26 or later, and no packages. See docs/reference/http.md.
 //
 //     node hello.js
 const http = require('node:http')

@@ -1,4 +1,4 @@
-// A Muster client for Node.js 18 or later, without dependencies. Install it, or copy this file.
+// A Muster client for Node.js 26 or later, without dependencies. Install it, or copy this file.
 // docs/guides/python-node.md shows how to use it.
 //
 // Locks and claims are held by leases. A connection cannot hold them safely, because Node closes the
@@ -12,7 +12,6 @@ import https from 'node:https'
 import net from 'node:net'
 import { constants, hostname } from 'node:os'
 import { basename } from 'node:path'
-import { addAbortSignal } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
 import tls from 'node:tls'
@@ -734,10 +733,10 @@ export class Client {
     if (payload.length > 0) headers = { ...headers, 'Content-Length': String(payload.length) }
     /** @param {Connection} connection @param {https.RequestOptions} [changes] */
     const open = ({ agent }, changes) => {
-      const options = { method, headers, socketPath, auth: this.#login, agent, secureContext: this.#tls, ...changes }
+      const options = { method, signal, headers, socketPath, auth: this.#login, agent, secureContext: this.#tls, ...changes }
       const opened = (secure ? https : http).request(url, options)
       if (isBackground(signal)) opened.on('socket', (socket) => socket.unref())
-      return signal ? addAbortSignal(signal, opened) : opened // as an option, early versions of 18 bind it to the socket
+      return opened
     }
 
     // An agent knows its callers by their user.

@@ -9,12 +9,12 @@ runs:
   steps:
     - uses: actions/setup-go@v6
       with:
-        go-version: "1.26"
+        go-version: "1.27"
         check-latest: true
         cache: false
     - uses: actions/setup-node@v6
       with:
-        node-version: "20"
+        node-version: "26"
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none

@@ -1,7 +1,7 @@
 module github.com/musterhq/muster/cmd/internal/bench/corednsserver
 
 // A module of its own, so that CoreDNS never enters the binaries or the tests of the one above.
-go 1.26.0
+go 1.27.0
 
 require github.com/coredns/coredns v1.15.0
 

@@ -1,7 +1,7 @@
 module github.com/musterhq/muster/cmd/internal/bench/etcdserver
 
 // A module of its own, so that etcd never enters the binaries or the tests of the one above.
-go 1.26.0
+go 1.27.0
 
 require (
 	go.etcd.io/etcd/etcdutl/v3 v3.7.3

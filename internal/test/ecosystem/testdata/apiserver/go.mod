@@ -2,7 +2,7 @@
 // server is replaced by one that runs muster, in ./etcd; the tests themselves are as their authors publish them.
 module github.com/musterhq/muster/internal/test/ecosystem/testdata/apiserver
 
-go 1.26.0
+go 1.27.0
 
 require k8s.io/apiserver v0.37.4
 

@@ -1,7 +1,7 @@
 // The program that TestAGeneratedClientSpeaksToTheRegistry runs, and the generator of its client. Tidy it with client.go in place.
 module github.com/musterhq/muster/internal/test/ecosystem/testdata/openapi
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/oapi-codegen/oapi-codegen/v2/cmd/oapi-codegen
 

@@ -2,6 +2,7 @@ package etcdproxy
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/sdk"
 )
 
 // testBudget is small enough that a few stalled clients fill it.
@@ -199,6 +201,44 @@ func TestALargeEventWaitsForMemoryAndReachesAllDistinctWatches(t *testing.T) {
 		})
 	}
 	wg.Wait()
+}
+
+func TestAWriteThatIsRefusedForMemoryHasAKnownOutcome(t *testing.T) {
+	r := newTightRig(t)
+	client := must.Get(sdk.Open(r.ctx, sdk.Config{Endpoints: []string{r.addr}}))
+	defer func() { must.Do(t, client.Close()) }()
+
+	// A request is refused at once if there is no memory, and too many others wait for it.
+	account := budget.Account("", r.addr)
+	for range 2 {
+		hold := r.cfg.Budget.Inbound().Open(account, nil)
+		hold.Charge(1 << 30)
+		t.Cleanup(hold.Close)
+	}
+	var waiting sync.WaitGroup
+	waiting.Add(waitingRequests)
+	for range waitingRequests {
+		go func() {
+			_ = r.proxy.receiver.Waitlist.Wait(t.Context(), account, func(ctx context.Context) error {
+				waiting.Done()
+				<-ctx.Done()
+				return nil
+			})
+		}()
+	}
+	waiting.Wait()
+
+	value := make([]byte, 100<<10)
+	_, putErr := client.Put(r.ctx, "k", value)
+	_, txnErr := client.Txn(r.ctx, sdk.Txn{Then: []sdk.Op{sdk.OpPut("k", value)}})
+	for _, err := range []error{putErr, txnErr} {
+		if !errors.Is(err, sdk.ErrTooManyRequests) || errors.Is(err, sdk.ErrUnknownOutcome) {
+			t.Errorf("got %v, want only ErrTooManyRequests", err)
+		}
+	}
+	if must.Get(r.direct.Range(r.ctx, &pb.RangeRequest{Key: []byte("k")})).Count != 0 {
+		t.Error("a refused write was executed")
+	}
 }
 
 func TestAWriteWithALargeReplyWaitsForMemoryBeforeItIsExecuted(t *testing.T) {

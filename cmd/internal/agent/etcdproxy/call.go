@@ -22,7 +22,9 @@ const jsonCopies = 4
 // the same limit for feeds (upstream watches). It is lower because a feed can be restarted.
 const waitingRequests, waitingFeeds = 256, 32
 
-var errExhausted = status.Errorf(codes.ResourceExhausted, "muster: %v", budget.ErrExhausted)
+// errExhausted refuses a request, so it must not follow the execution of a write. It begins like a
+// member's "too many requests", which tells clients that they can repeat the request.
+var errExhausted = status.Errorf(codes.ResourceExhausted, "etcdserver: %v", budget.ErrExhausted)
 
 // A call is a client's stream whose messages count against the memory budget.
 type call struct {

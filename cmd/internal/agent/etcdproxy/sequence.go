@@ -7,7 +7,6 @@ import (
 	"io"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -28,11 +27,9 @@ func (p *Proxy) relayAppends(ctx context.Context, s grpc.ServerStream, c caller)
 	receiving, stop := p.streamContext(calling)
 	defer stop(nil)
 
-	receiver := p.receiver
-	receiver.Exhausted = rpctypes.ErrGRPCRequestTooManyRequests // unlike errExhausted, a definite refusal
 	var up grpc.ClientStream
 	var request, reply raw
-	return receiver.ServeEach(receiving, &request, func() (err error) {
+	return p.receiver.ServeEach(receiving, &request, func() (err error) {
 		if up != nil && up.SendMsg(&request) != nil { // the member has ended the idle stream
 			_ = up.RecvMsg(&reply) // makes the next stream avoid a failed member
 			up = nil

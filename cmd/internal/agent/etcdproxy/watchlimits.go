@@ -2,8 +2,11 @@ package etcdproxy
 
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
 const (
@@ -52,6 +55,9 @@ func (p *Proxy) refuseStream(c *call, method string) error {
 	if method == pb.Watch_Watch_FullMethodName {
 		// Like a member, cancel the first watch, which all clients report. The stream ends anyway.
 		_ = c.SendMsg(refusedWatch(tooManyStreams))
+	}
+	if method == musterpb.Sequence_Append_FullMethodName { // the client may have sent values already
+		return status.Errorf(codes.ResourceExhausted, "%v: %s", rpctypes.ErrTooManyRequests, tooManyStreams)
 	}
 	return status.Error(codes.ResourceExhausted, tooManyStreams)
 }

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"fmt"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -17,6 +18,9 @@ import (
 
 // AppendSince is the feature level that introduced Append.
 const AppendSince Level = 6
+
+// fenceClass determines how much of a prefix quota's margin fences may use.
+const fenceClass = keyspace.ClassStatus
 
 // position is a musterpb.SequencePosition.
 type position struct{ revision, created, last int64 }
@@ -145,7 +149,7 @@ func (m *Machine) applyAppend(c *Encoded, want bool) ([]byte, error) {
 	switch {
 	case a.since.isStale(now, m.kv, m.kv.Publish, tailKey, fenceKey):
 	case a.fence:
-		err = m.writeFence(c, p, fenceKey)
+		err = m.writeFence(c, p, a, fenceKey)
 	case len(a.values) > 0:
 		appended, err = true, m.writeValues(c, p, a, tailKey)
 	}
@@ -209,27 +213,43 @@ func (p position) isStale(now position, state latestReader, view func() *mvcc.Vi
 	return false
 }
 
-// writeValues stores the request's values, trims older ones, and advances a.tail.
+// writeValues stores the request's values, trims older ones, and advances a.tail. Trimming may have to
+// measure the values, so all checks that do not depend on it come first.
 func (m *Machine) writeValues(c *Encoded, p Permit, a *appendRun, tailKey []byte) error {
 	if m.alarms.has(pb.AlarmType_NOSPACE) {
-		return ErrNoSpace // before the values are measured, which every retry would repeat
+		return ErrNoSpace
 	}
 	first, cut := a.tail.Seq+1, max(a.tail.Cut, 1)
-	if err := m.advanceTail(a); err != nil {
-		return err
-	}
-
 	r := &m.txn
 	r.reset()
-	r.addPut(tailKey, a.keep(a.tail.AppendTo(a.text)), 0)
-	if a.tail.Cut > cut {
-		trim := deleteRequest{key: a.bound(cut), end: a.bound(a.tail.Cut)}
-		r.success = append(r.success, operation{kind: opDelete, del: trim})
+	r.addPut(tailKey, nil, 0)
+	trims := (a.maxCount > 0 || a.maxBytes > 0) && cut < first
+	if trims {
+		all := deleteRequest{key: a.bound(cut), end: a.bound(first)}
+		r.success = append(r.success, operation{kind: opDelete, del: all})
 	}
 	for i, v := range a.values {
 		r.addPut(a.keep(sequence.AppendKey(a.text, a.prefix, first+int64(i), a.nonce)), v, a.lease)
 	}
-	if err := m.authorizeWrites(p, r); err != nil {
+	if !p.access.All() {
+		if err := p.checkTxn(r); err != nil {
+			return err
+		}
+	}
+	if err := checkPutState(nil, m.leases, &putRequest{lease: a.lease}); err != nil {
+		return err
+	}
+
+	if err := m.advanceTail(a); err != nil {
+		return err
+	}
+	r.success[0].put.value = a.keep(a.tail.AppendTo(a.text))
+	if a.tail.Cut > cut {
+		r.success[1].del.end = a.bound(a.tail.Cut)
+	} else if trims {
+		r.success = slices.Delete(r.success, 1, 2)
+	}
+	if err := m.checkBuiltWrites(p, r); err != nil {
 		return err
 	}
 	_, err := m.runTxn(r, c, false)
@@ -240,37 +260,43 @@ func (t *txnRequest) addPut(key, value []byte, lease int64) {
 	t.success = append(t.success, operation{kind: opPut, put: putRequest{key: key, value: value, lease: lease}})
 }
 
-// authorizeWrites checks a txn that the machine has built for a user.
-func (m *Machine) authorizeWrites(p Permit, r *txnRequest) error {
-	if p.access.All() {
+// checkBuiltWrites applies an agent's rules for values to a txn that the machine has built.
+func (m *Machine) checkBuiltWrites(p Permit, r *txnRequest) error {
+	if p.access.All() || p.access.Host() == nil {
 		return nil
 	}
-	if err := p.checkTxn(r); err != nil {
-		return err
-	}
-	if h := p.access.Host(); h != nil {
-		return m.checkHostWrites(p, h, r)
-	}
-	return nil
+	return m.checkHostWrites(p, p.access.Host(), r)
 }
 
 // writeFence makes all earlier requests stale. A client needs that to learn the outcome of a request
 // that may have filled the store or a quota, so the fence may use the lowest share of the reserve
 // and of the quota's margin.
-func (m *Machine) writeFence(c *Encoded, p Permit, key []byte) error {
+//
+// A user who may write the tail and all values needs no permission for the fence. It holds no data,
+// and replaces none. The tail alone is not enough, since any key whose name ends like it would do.
+func (m *Machine) writeFence(c *Encoded, p Permit, a *appendRun, key []byte) error {
 	r := &m.txn
 	r.reset()
 	r.addPut(key, nil, 0)
-	if err := m.authorizeWrites(p, r); err != nil {
+	put := &r.success[0].put
+	if !p.access.All() {
+		err := p.checkPut(put)
+		if err != nil && p.access.Write(a.bound(1), a.bound(sequence.MaxNumber+1)) == nil {
+			err = p.checkMarkPut(put)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := m.checkBuiltWrites(p, r); err != nil {
 		return err
 	}
-	put := &r.success[0].put
 	old, exists := m.kv.Get(key)
 	if exists && (len(old.Value()) > 0 || old.Lease() != 0) {
 		return fmt.Errorf("%w: %q has a value or a lease", sequence.ErrUnrelated, key)
 	}
 	if i := m.quotas.find(key); i >= 0 && !exists {
-		if err := m.quotas.list[i].admit(put.maxGrowth(), keyspace.ClassStatus); err != nil {
+		if err := m.quotas.list[i].admit(put.maxGrowth(), fenceClass, m.level); err != nil {
 			return err
 		}
 	}

@@ -31,9 +31,9 @@ func positionOf(p *musterpb.SequencePosition) position {
 	return position{p.GetRevision(), p.GetCreated(), p.GetLast()}
 }
 
-// FindAppend reports whether an unanswered Append was executed. The view must include the fence
-// for that request; otherwise an absent request has an unknown outcome. The user must be allowed to
-// read the tail and the values.
+// FindAppend reports whether an unanswered Append was executed. Unless the view includes the fence
+// for that request, an absent request may have an unknown outcome. The user must be allowed to read
+// the tail and the values.
 //
 // It reads the values after the request's position. If some of them are gone, it reads all of the
 // store's events since then.

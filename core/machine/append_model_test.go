@@ -145,6 +145,15 @@ func (g *sequenceGen) request() (machine.Kind, proto.Message) {
 	return machine.Append, g.append()
 }
 
+func newSequencePair(t testing.TB) *pair {
+	p := newPair(t)
+	c := machine.Command{Kind: machine.RaiseLevel, Body: machine.EncodeRaiseLevel(machine.AppendSince)}
+	p.index++
+	must.Do(t, p.m.Apply(p.index, 1, c.AppendTo(nil), false).Err)
+	p.m.EndEntry(p.index, 1)
+	return p
+}
+
 // setQuota gives the sequence a prefix quota in both the machine and the spec.
 func (p *pair) setQuota(bytes, keys int64) {
 	c := machine.Command{Kind: machine.SetQuota, Body: quotaBody(seqPrefix, bytes, keys)}
@@ -156,13 +165,16 @@ func (p *pair) stepSequence(g *sequenceGen) {
 	if g.oneIn(60) {
 		p.setQuota(200+g.rng.Int64N(1500), g.rng.Int64N(30))
 	}
+	if g.oneIn(40) { // the fence of another sequence under the same quota
+		p.apply(machine.Put, &pb.PutRequest{Key: []byte("s/other/fence"), Value: g.value()[:g.rng.IntN(2)]})
+	}
 	p.apply(g.request())
 }
 
 func TestAppendMatchesSpec(t *testing.T) {
 	for seed := range uint64(30) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			p := newPair(t)
+			p := newSequencePair(t)
 			g := newSequenceGen(rand.New(rand.NewPCG(seed, 21)), p.s, seed%2 == 0)
 			for step := range 300 {
 				p.stepSequence(g)
@@ -180,7 +192,7 @@ func TestAppendMatchesSpec(t *testing.T) {
 func FuzzAppendsMatchSpec(f *testing.F) {
 	f.Add([]byte(strings.Repeat("a sequence of choices", 40)))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		src, p := fuzzrand.Of(b, 4000), newPair(t)
+		src, p := fuzzrand.Of(b, 4000), newSequencePair(t)
 		for g := newSequenceGen(rand.New(src), p.s, true); src.Left(); {
 			p.stepSequence(g)
 		}
@@ -199,12 +211,12 @@ func FuzzAppendOfAnyBytes(f *testing.F) {
 	}
 	f.Add([]byte{0x0a, 1, 's', 0x1d, 1, 2})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		p := newPair(t)
+		p := newSequencePair(t)
 		p.apply(machine.LeaseGrant, &pb.LeaseGrantRequest{ID: 1, TTL: 9})
 		p.apply(machine.Append, appendOf(&musterpb.SequencePosition{Revision: 1}, "a", "bb", "ccc"))
 		c := machine.Command{Kind: machine.Append, Body: b}
-		res := p.m.Apply(3, 1, c.AppendTo(nil), true)
-		p.m.EndEntry(3, 1)
+		res := p.m.Apply(p.index+1, 1, c.AppendTo(nil), true)
+		p.m.EndEntry(p.index+1, 1)
 		var r musterpb.AppendRequest
 		if proto.Unmarshal(b, &r) != nil {
 			return
@@ -233,7 +245,7 @@ func sizeOf(kvs []*mvccpb.KeyValue) (size int64) {
 // This test checks the promises of trimming without the tail's marks, on which the spec relies too.
 func TestAppendTrimsOnlyWhatItsLimitsRequire(t *testing.T) {
 	for seed := range uint64(20) {
-		p := newPair(t)
+		p := newSequencePair(t)
 		g := newSequenceGen(rand.New(rand.NewPCG(seed, 22)), p.s, false)
 		for range 300 {
 			kind, req := g.request()
@@ -282,7 +294,7 @@ func findAppend(t testing.TB, m *machine.Machine, r *musterpb.AppendRequest) *mu
 func TestResolvedAppendsHaveTheirTrueOutcome(t *testing.T) {
 	outcomes := map[musterpb.ResolveResponse_Outcome]int{}
 	for seed := range uint64(20) {
-		p := newPair(t)
+		p := newSequencePair(t)
 		g := newSequenceGen(rand.New(rand.NewPCG(seed, 23)), p.s, false)
 		var fenced []*musterpb.AppendRequest
 		for range 40 {
@@ -328,7 +340,7 @@ func TestResolvedAppendsHaveTheirTrueOutcome(t *testing.T) {
 }
 
 // A request must be denied if and only if its user may not read and write the tail, or may not send
-// the request's writes as a txn.
+// the request's scope as a txn. Whoever may write all values may write the fence.
 func TestAppendNeedsThePermissionsOfItsWrites(t *testing.T) {
 	var allowed, denied int
 	for seed := range uint64(40) {
@@ -360,7 +372,7 @@ func TestAppendNeedsThePermissionsOfItsWrites(t *testing.T) {
 			v := r.m.Publish()
 			permit, err := v.Permit(r.user, r.rev)
 			must.Do(t, err)
-			writes, err := s.AppendTxn(req, req.Since)
+			writes, err := s.AppendScope(req, req.Since)
 			must.Do(t, err)
 			tail := []byte(seqPrefix + "tail")
 			mayRead := permit.Read(tail, nil) == nil
@@ -369,6 +381,9 @@ func TestAppendNeedsThePermissionsOfItsWrites(t *testing.T) {
 				t.Fatalf("seed %d: reading the position: %v", seed, err)
 			}
 
+			if req.Fence && permit.Access().Write([]byte("s/log/"), []byte("s/log0")) == nil {
+				writes = &pb.TxnRequest{}
+			}
 			err = r.apply(machine.Append, marshal(t, req)).Err
 			if !mayRead || !mayWrite || permit.Txn(writes) != nil {
 				denied++

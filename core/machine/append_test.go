@@ -2,6 +2,7 @@ package machine_test
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -106,6 +107,74 @@ func TestAFullPrefixQuotaAdmitsTrimmingAppendsAndTheFence(t *testing.T) {
 	req.MaxCount = 2
 	must.Do(t, r.append(req))
 	r.wantOutcome(req, musterpb.ResolveResponse_APPENDED, 3)
+}
+
+func TestFencesTakeNoRoomInAnExactQuota(t *testing.T) {
+	const topics, retained = 2, 3
+	fill := func(r *rig, fenced bool) {
+		for _, prefix := range []string{"q/a/", "q/b/"} {
+			for range retained + 1 {
+				at := func() *musterpb.AppendRequest {
+					v := r.m.Publish()
+					req := appendOf(must.Get(machine.SequencePosition(v, v.PermitReads(""), []byte(prefix))), "v")
+					req.Prefix, req.MaxCount = []byte(prefix), retained
+					return req
+				}
+				if fenced {
+					must.Do(t, r.fence(at()))
+					r.m = must.Get(machine.Restore(machine.Config{}, dump(t, r.m.Publish())))
+				}
+				must.Do(t, r.append(at()))
+			}
+		}
+		must.Do(t, r.put("q/a/cursors/c", "1", 0))
+	}
+	r := newSequenceRig(t, 0)
+	must.Do(t, r.setQuota("q/", machine.Unlimited, machine.Unlimited))
+	fill(r, false)
+	exact := r.m.Publish().Quotas[0].Used
+
+	for _, limit := range [][2]int64{{exact.Bytes, machine.Unlimited}, {machine.Unlimited, topics*(retained+1) + 1}} {
+		r := newSequenceRig(t, 0)
+		must.Do(t, r.setQuota("q/", limit[0], limit[1]))
+		fill(r, true)
+		if err := r.put("q/x", "", 0); !errors.Is(err, machine.ErrQuotaExceeded) {
+			t.Errorf("limit %v: another key: got %v, want ErrQuotaExceeded", limit, err)
+		}
+	}
+}
+
+func TestKeysThatLookLikeFencesGainAtMostTheMargin(t *testing.T) {
+	for level, want := range map[machine.Level]int{machine.AppendSince - 1: 2, machine.AppendSince: 2 + 3072} {
+		r := newRig(t, machine.Config{})
+		r.mustApply(machine.RaiseLevel, machine.EncodeRaiseLevel(level))
+		must.Do(t, r.setQuota("q/", machine.Unlimited, 2))
+		n := 0
+		for n <= want && r.put(fmt.Sprintf("q/%d/fence", n), "", 0) == nil {
+			n++
+		}
+		if n != want {
+			t.Errorf("level %d: %d keys were admitted, want %d", level, n, want)
+		}
+	}
+}
+
+func TestAppendIsRefusedWhileValuesLieBeyondTheTail(t *testing.T) {
+	r := newSequenceRig(t, 0)
+	for range 9 {
+		req := r.nextAppend("v")
+		req.MaxCount = 3
+		must.Do(t, r.append(req))
+	}
+	r.mustApply(machine.DeleteRange, marshal(t, &pb.DeleteRangeRequest{Key: []byte("s/tail")}))
+	err := r.append(r.nextAppend("v"))
+	if !errors.Is(err, sequence.ErrUnrelated) || !strings.Contains(err.Error(), `{"seq":N}`) {
+		t.Fatalf("got %v, want ErrUnrelated with a remedy", err)
+	}
+	must.Do(t, r.put("s/tail", `{"seq":9}`, 0))
+	req := r.nextAppend("v")
+	must.Do(t, r.append(req))
+	r.wantOutcome(req, musterpb.ResolveResponse_APPENDED, 10)
 }
 
 func TestOutcomeOfATrimmedAppendIsKnownUntilACompaction(t *testing.T) {

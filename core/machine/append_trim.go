@@ -12,6 +12,10 @@ import (
 // allows that the limit is exceeded. It then measures the values, and makes room for an eighth of
 // the limit. A value is therefore measured about eight times in its life, and at most once more
 // for each deletion by others, such as an expiry.
+//
+// A refused request cannot update the mark, so a sizeCache saves its retries from measuring. The rest
+// of a quota's refusal is bounded by the request, because a request that frees as much as it adds is
+// admitted.
 
 // advanceTail changes a.tail to the tail after the request, whose Cut says what to delete.
 func (m *Machine) advanceTail(a *appendRun) error {
@@ -24,9 +28,8 @@ func (m *Machine) advanceTail(a *appendRun) error {
 		return fmt.Errorf("%w: the numbers in the tail are too large", sequence.ErrUnrelated)
 	}
 	end := a.bound(t.Seq + 1)
-	if m.kv.Count(end, a.bound(t.Seq+n+1)) > 0 {
-		return fmt.Errorf("%w: the tail ends at number %d, but there are later keys under %q; delete them",
-			sequence.ErrUnrelated, t.Seq, sequence.LogPrefix(string(a.prefix)))
+	if m.kv.Count(end, a.bound(sequence.MaxNumber+1)) > 0 {
+		return fmt.Errorf("%w: %s", sequence.ErrUnrelated, sequence.DescribeOverrun(string(a.prefix), t.Seq))
 	}
 
 	t.Cut = max(t.Cut, 1)
@@ -57,26 +60,25 @@ func (m *Machine) trim(a *appendRun, base *sequence.Mark, end []byte, added int6
 	if a.maxCount > 0 {
 		excess = m.kv.Count(c.old.Key, end) + int64(len(a.values)) - a.maxCount
 	}
-	tx := m.kv.Begin()
-	defer tx.Commit() // only ends the transaction, which wrote nothing
+	state := machineReader{m}
 
 	if excess > 0 {
-		if err := c.dropWhile(tx, func(int64) bool { return c.dropped < excess }); err != nil {
+		if err := c.dropWhile(state, func(int64) bool { return c.dropped < excess }); err != nil {
 			return err
 		}
 	}
 	base.Bytes = min(base.Bytes+c.freed, t.Bytes)
 
 	if a.maxBytes > 0 && t.Bytes+added-base.Bytes > a.maxBytes {
-		total := added
-		add := func(r mvcc.Record) bool { total += int64(len(r.Value())); return true }
-		if err := tx.RangeEach(c.old, add); err != nil {
+		stored, err := m.sizes.measure(m.kv, c.old.Key, end)
+		if err != nil {
 			return err
 		}
+		total := stored + added
 		if total-c.freed > a.maxBytes {
 			byCount := c.dropped
 			c.dropped, c.freed = 0, 0
-			err := c.dropWhile(tx, func(size int64) bool {
+			err := c.dropWhile(state, func(size int64) bool {
 				left := total - c.freed
 				return c.dropped < byCount || left > a.maxBytes || left-size >= a.maxBytes-a.maxBytes/8
 			})
@@ -100,9 +102,9 @@ type cutter struct {
 
 // dropWhile drops values from the oldest on, while more accepts their sizes. It refuses to drop a
 // key that is not a value.
-func (c *cutter) dropWhile(tx *mvcc.Tx, more func(size int64) bool) error {
+func (c *cutter) dropWhile(state keyReader, more func(size int64) bool) error {
 	var foreign []byte
-	err := tx.RangeEach(c.old, func(r mvcc.Record) bool {
+	err := state.RangeEach(c.old, func(r mvcc.Record) bool {
 		size := int64(len(r.Value()))
 		if !more(size) {
 			return false

@@ -381,7 +381,7 @@ func (w *writeTx) deleteRange(key, end []byte, o Origin, visit func(prev mvcc.Re
 	return w.DeleteRange(key, end, func(prev mvcc.Record) {
 		w.m.content.remove(digest(prev))
 		if len(w.m.quotas.list) > 0 {
-			w.m.charge(prev.Key(), Amount{Bytes: -recordSize(prev), Keys: -1})
+			w.m.chargeDelete(prev)
 		}
 		if id := prev.Lease(); id != 0 {
 			w.m.leases.Detach(prev.Key(), id)

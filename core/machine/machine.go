@@ -86,6 +86,8 @@ type Machine struct {
 	txnRun    txnRun
 	appendRun appendRun
 
+	sizes sizeCache
+
 	// Output that the caller has not taken yet.
 	events       []mvcc.Event
 	leaseEffects []LeaseEffect

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/protocol/sequence"
 )
 
 // PrefixQuotaSince is the feature level that introduced quotas on prefixes.
@@ -44,6 +45,18 @@ type Amount struct{ Bytes, Keys int64 }
 
 func (a *Amount) add(b Amount) { a.Bytes, a.Keys = a.Bytes+b.Bytes, a.Keys+b.Keys }
 
+// A usage is what some keys add to a quota's Used and to its fences.
+type usage struct{ all, fences Amount }
+
+// count adds a key to u if sign is 1, and subtracts it if sign is -1.
+func (u *usage) count(key, value []byte, sign int64) {
+	a := Amount{Bytes: sign * int64(len(key)+len(value)), Keys: sign}
+	u.all.add(a)
+	if sequence.IsFence(key, value) {
+		u.fences.add(a)
+	}
+}
+
 func recordSize(r mvcc.Record) int64 { return int64(len(r.Key()) + len(r.Value())) }
 
 // PrefixQuota limits the live keys under a prefix.
@@ -56,6 +69,8 @@ type PrefixQuota struct {
 	// The field holds the lowest usage since the quota was set, or the limit if that is higher. The
 	// full margin is therefore available even if the limit was set below the current usage.
 	base Amount
+	// The part of Used that the fences of sequences take. Like Used, it follows from the keys.
+	fences Amount
 }
 
 func (q *PrefixQuota) covers(key []byte) bool {
@@ -159,10 +174,10 @@ func TryQuota(quotas []PrefixQuota, prefix string, limits Amount) ([]PrefixQuota
 }
 
 // charge adds delta to the usage of the quota that covers key, if there is one.
-func (m *Machine) charge(key []byte, delta Amount) {
+func (m *Machine) charge(key []byte, delta usage) {
 	t := &m.quotas
 	i := t.find(key)
-	if i < 0 || delta == (Amount{}) {
+	if i < 0 || delta == (usage{}) {
 		return
 	}
 	t.unshare()
@@ -172,16 +187,25 @@ func (m *Machine) charge(key []byte, delta Amount) {
 		t.touched = append(t.touched, i)
 		m.content.remove(t.list[i].digest())
 	}
-	t.list[i].Used.add(delta)
+	t.list[i].Used.add(delta.all)
+	t.list[i].fences.add(delta.fences)
 }
 
 // chargePut accounts for a put that replaced prev, which may be nil.
 func (m *Machine) chargePut(key, value []byte, prev mvcc.Record) {
-	delta := Amount{Bytes: int64(len(key) + len(value)), Keys: 1}
+	var delta usage
+	delta.count(key, value, 1)
 	if prev != nil {
-		delta = Amount{Bytes: delta.Bytes - recordSize(prev)}
+		delta.count(key, prev.Value(), -1)
 	}
 	m.charge(key, delta)
+}
+
+// chargeDelete accounts for the deletion of prev.
+func (m *Machine) chargeDelete(prev mvcc.Record) {
+	var delta usage
+	delta.count(prev.Key(), prev.Value(), -1)
+	m.charge(prev.Key(), delta)
 }
 
 // settleCharges updates the base and the digest of each quota whose usage the transaction changed.
@@ -196,7 +220,7 @@ func (m *Machine) settleCharges() {
 
 // measure returns the total size and number of the live keys in r that count against the quota for
 // the given prefix.
-func measure(state reader, r interval.Range, prefix string) (a Amount) {
+func measure(state reader, r interval.Range, prefix string) (u usage) {
 	count := func(part interval.Range, marks bool) {
 		if part.Empty() {
 			return
@@ -208,14 +232,14 @@ func measure(state reader, r interval.Range, prefix string) (a Amount) {
 		// A read of the current revision in key order cannot fail.
 		_ = state.RangeEach(mvcc.RangeOptions{Key: []byte(part.Begin()), End: []byte(end)}, func(rec mvcc.Record) bool {
 			if mark, ok := parseMark(rec.Key()); ok == marks && (!ok || strings.HasPrefix(mark.Key, prefix)) {
-				a.add(Amount{Bytes: recordSize(rec), Keys: 1})
+				u.count(rec.Key(), rec.Value(), 1)
 			}
 			return true
 		})
 	}
 	count(r.Intersect(interval.Prefix([]byte(prefix))), false)
 	count(r.Intersect(allMarks), true)
-	return a
+	return u
 }
 
 var allKeys = interval.From([]byte{0})
@@ -242,7 +266,9 @@ func (m *Machine) applySetQuota(body []byte, want bool) ([]byte, error) {
 		w := m.begin()
 		used := measure(w.Tx, allKeys, set.Prefix)
 		w.commit() // ends the transaction, which only read keys
-		t.list = slices.Insert(t.list, i, PrefixQuota{Prefix: set.Prefix, Limit: Amount{Unlimited, Unlimited}, Used: used})
+		t.list = slices.Insert(t.list, i, PrefixQuota{
+			Prefix: set.Prefix, Limit: Amount{Unlimited, Unlimited}, Used: used.all, fences: used.fences,
+		})
 	}
 	q := &t.list[i]
 	if set.Limit.Bytes != Unchanged {
@@ -300,7 +326,8 @@ func (m *Machine) restoreQuotas(stored []byte) error {
 		if min(q.Limit.Bytes, q.Limit.Keys) < Unlimited || max(q.Limit.Bytes, q.Limit.Keys) > maxQuotaLimit {
 			return fmt.Errorf("%w: the quota on %q has invalid limits %v", ErrBadCheckpoint, q.Prefix, q.Limit)
 		}
-		q.Used = measure(m.kv.Publish(), allKeys, q.Prefix)
+		used := measure(m.kv.Publish(), allKeys, q.Prefix)
+		q.Used, q.fences = used.all, used.fences
 		q.lowerBase()
 		i, _ := m.quotas.search(q.Prefix)
 		m.quotas.list = slices.Insert(m.quotas.list, i, q)

@@ -94,7 +94,8 @@ func (m *Machine) checkNetGrowth(r *txnRequest) error {
 	}
 	for _, i := range order {
 		q := &m.quotas.list[i]
-		if err := q.admit(plan.effect(q.Prefix, byQuota[i])); err != nil {
+		growth, class := plan.effect(q.Prefix, byQuota[i])
+		if err := q.admit(growth, class, m.level); err != nil {
 			return err
 		}
 	}
@@ -141,11 +142,11 @@ func (w *writePlan) deleted(prefix string) (sum Amount) {
 		from = max(from, d.Begin())
 		end, bounded := d.End()
 		if !bounded {
-			sum.add(measure(w.state, interval.From([]byte(from)), prefix))
+			sum.add(measure(w.state, interval.From([]byte(from)), prefix).all)
 			break
 		}
 		if from < end {
-			sum.add(measure(w.state, interval.Span([]byte(from), []byte(end)), prefix))
+			sum.add(measure(w.state, interval.Span([]byte(from), []byte(end)), prefix).all)
 			from = end
 		}
 	}
@@ -212,15 +213,21 @@ func (w *writePlan) effect(prefix string, puts []plannedPut) (growth Amount, cla
 
 // admit returns an error if the growth would exceed the quota's limit. A privileged write, whose
 // class is not keyspace.ClassNone, may exceed the limit by that class's margin.
-func (q *PrefixQuota) admit(growth Amount, class keyspace.Class) error {
+//
+// The fences of sequences are charged to the margin, so that they take no room from other writes.
+// Any user can write a key that looks like one, so that holds only within their share of the margin.
+func (q *PrefixQuota) admit(growth Amount, class keyspace.Class, level Level) error {
 	for _, d := range [...]struct {
-		unit                                 string
-		growth, used, limit, base, minMargin int64
+		unit                                         string
+		growth, used, fences, limit, base, minMargin int64
 	}{
-		{"keys", growth.Keys, q.Used.Keys, q.Limit.Keys, q.base.Keys, keyspace.MinMarginKeys},
-		{"bytes", growth.Bytes, q.Used.Bytes, q.Limit.Bytes, q.base.Bytes, keyspace.MinMarginBytes},
+		{"keys", growth.Keys, q.Used.Keys, q.fences.Keys, q.Limit.Keys, q.base.Keys, keyspace.MinMarginKeys},
+		{"bytes", growth.Bytes, q.Used.Bytes, q.fences.Bytes, q.Limit.Bytes, q.base.Bytes, keyspace.MinMarginBytes},
 	} {
 		ceiling := d.limit
+		if level >= AppendSince {
+			ceiling += min(d.fences, fenceClass.Margin(d.base, d.minMargin))
+		}
 		if class != keyspace.ClassNone {
 			ceiling = d.base + class.Margin(d.base, d.minMargin)
 		}

@@ -81,6 +81,17 @@ func (s *State) Use(prefix string) (use Amount) {
 	return use
 }
 
+// fences returns the part of a prefix's usage that the fences of sequences take.
+func (s *State) fences(prefix string) (use Amount) {
+	for key, kv := range s.keys {
+		if countsAgainst(key, prefix) && strings.HasSuffix(key, "/fence") && len(kv.Value) == 0 {
+			use[0] += size(kv)
+			use[1]++
+		}
+	}
+	return use
+}
+
 func size(kv *mvccpb.KeyValue) int64 { return int64(len(kv.GetKey()) + len(kv.GetValue())) }
 
 // lowerBases lowers each quota's Base to the quota's current usage. It never lowers Base below the
@@ -96,7 +107,8 @@ func (s *State) lowerBases() {
 
 // checkQuotas tries a write on a copy of the keys. It rejects the write if the size or number of
 // the keys under a prefix would grow beyond the quota's limit. A privileged write may exceed the
-// limit by its share of the quota's margin.
+// limit by its share of the quota's margin. Existing fences are charged to the margin, as far as
+// their share of it goes.
 func (s *State) checkQuotas(write func(*change)) error {
 	if len(s.quotas) == 0 {
 		return nil
@@ -112,9 +124,10 @@ func (s *State) checkQuotas(write func(*change)) error {
 			quarters = 3
 		}
 		for i, minMargin := range (Amount{1 << 20, 4096}) {
-			ceiling := q.Limit[i]
+			quarter := max(2*q.Base[i], minMargin) / 4
+			ceiling := q.Limit[i] + min(s.fences(prefix)[i], 3*quarter)
 			if quarters > 0 {
-				ceiling = q.Base[i] + max(2*q.Base[i], minMargin)/4*quarters
+				ceiling = q.Base[i] + quarter*quarters
 			}
 			if q.Limit[i] >= 0 && newUse[i] > oldUse[i] && newUse[i] > ceiling {
 				return ErrQuotaExceeded

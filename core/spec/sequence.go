@@ -111,14 +111,17 @@ func (s *State) isStale(prefix []byte, since Since) bool {
 
 // Append appends values to a sequence and trims it, or writes its fence.
 func (s *State) Append(r AppendRequest, since Since) (appended bool, after Position, err error) {
-	txn, err := s.AppendTxn(r, since)
+	txn, err := s.AppendScope(r, since)
+	if err == nil {
+		err = s.checkPlan(s.plan(txn))
+	}
+	if err == nil && len(txn.Success) > 0 && !r.GetFence() {
+		txn, err = s.appendTxn(r)
+	}
 	if err != nil {
 		return false, after, err
 	}
 	p := s.plan(txn)
-	if err := s.checkPlan(p); err != nil {
-		return false, after, err
-	}
 	if err := s.checkQuotas(func(c *change) { c.fencing = r.GetFence(); c.execute(p) }); err != nil {
 		return false, after, err
 	}
@@ -130,9 +133,10 @@ func (s *State) Append(r AppendRequest, since Since) (appended bool, after Posit
 	return len(txn.Success) > 0 && !r.GetFence(), after, err
 }
 
-// AppendTxn returns the writes of a request, without executing them. The request needs permission
-// for them, and to read and write the tail.
-func (s *State) AppendTxn(r AppendRequest, since Since) (*pb.TxnRequest, error) {
+// AppendScope returns the most that a request may write, which is known without reading the values.
+// The request needs permission for that, and to read and write the tail. Permission to write all
+// values also covers the fence.
+func (s *State) AppendScope(r AppendRequest, since Since) (*pb.TxnRequest, error) {
 	prefix, n := r.GetPrefix(), int64(len(r.GetValues()))
 	if len(prefix) == 0 {
 		return nil, rpctypes.ErrEmptyKey
@@ -141,38 +145,53 @@ func (s *State) AppendTxn(r AppendRequest, since Since) (*pb.TxnRequest, error) 
 		return nil, rpctypes.ErrTooManyOps
 	}
 	t, err := s.tail(prefix)
-	txn := &pb.TxnRequest{}
 	if err != nil || s.isStale(prefix, since) || n == 0 && !r.GetFence() {
-		return txn, err
+		return &pb.TxnRequest{}, err
 	}
-	put := func(key, value []byte, lease int64) {
-		p := &pb.PutRequest{Key: key, Value: value, Lease: lease}
-		txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: p}})
-	}
-
 	if r.GetFence() {
 		if old := s.Get(named(prefix, "fence")); len(old.GetValue()) > 0 || old.GetLease() != 0 {
 			return nil, ErrUnrelated
 		}
-		put(named(prefix, "fence"), nil, 0)
-		return txn, nil
+		return &pb.TxnRequest{Success: []*pb.RequestOp{putOp(named(prefix, "fence"), nil, 0)}}, nil
 	}
+	if r.GetMaxCount() > 0 || r.GetMaxBytes() > 0 {
+		return appendWrites(r, t, nil, t.Seq+1), nil
+	}
+	return appendWrites(r, t, nil, 0), nil
+}
 
+// appendTxn returns the writes of a request that has values.
+func (s *State) appendTxn(r AppendRequest) (*pb.TxnRequest, error) {
+	t, err := s.tail(r.GetPrefix())
+	if err != nil {
+		return nil, err
+	}
 	next, err := s.nextTail(t, r)
 	if err != nil {
 		return nil, err
 	}
 	record, err := json.Marshal(next)
-	put(named(prefix, "tail"), record, 0)
-	if from := max(t.Cut, 1); next.Cut > from {
-		d := &pb.DeleteRangeRequest{Key: bound(prefix, from), RangeEnd: bound(prefix, next.Cut)}
-		trim := &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: d}}
-		txn.Success = append(txn.Success, trim)
+	return appendWrites(r, t, record, next.Cut), err
+}
+
+// appendWrites returns a txn that replaces the tail t with record, deletes the values before the
+// number cut, and stores r's values.
+func appendWrites(r AppendRequest, t tail, record []byte, cut int64) *pb.TxnRequest {
+	prefix := r.GetPrefix()
+	ops := []*pb.RequestOp{putOp(named(prefix, "tail"), record, 0)}
+	if from := max(t.Cut, 1); cut > from {
+		d := &pb.DeleteRangeRequest{Key: bound(prefix, from), RangeEnd: bound(prefix, cut)}
+		ops = append(ops, &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: d}})
 	}
 	for i, v := range r.GetValues() {
-		put(fmt.Appendf(bound(prefix, t.Seq+1+int64(i)), "-%08x", r.GetNonce()), v, r.GetLease())
+		ops = append(ops, putOp(fmt.Appendf(bound(prefix, t.Seq+1+int64(i)), "-%08x", r.GetNonce()), v, r.GetLease()))
 	}
-	return txn, err
+	return &pb.TxnRequest{Success: ops}
+}
+
+func putOp(key, value []byte, lease int64) *pb.RequestOp {
+	p := &pb.PutRequest{Key: key, Value: value, Lease: lease}
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: p}}
 }
 
 // nextTail returns the tail after r's values have been appended and older ones trimmed.
@@ -181,7 +200,7 @@ func (s *State) nextTail(t tail, r AppendRequest) (tail, error) {
 	n, added := int64(len(r.GetValues())), int64(len(slices.Concat(r.GetValues()...)))
 	next := tail{Seq: t.Seq + n, Bytes: t.Bytes + added, Cut: max(t.Cut, 1)}
 	if max(next.Seq, next.Bytes) > maxNumber ||
-		len(inRange(s.keys, bound(prefix, t.Seq+1), bound(prefix, next.Seq+1))) > 0 {
+		len(inRange(s.keys, bound(prefix, t.Seq+1), bound(prefix, maxNumber+1))) > 0 {
 		return next, ErrUnrelated
 	}
 

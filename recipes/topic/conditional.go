@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/protocol/sequence"
 	"github.com/musterhq/muster/recipes/internal/contest"
 	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -120,6 +121,9 @@ func (t *Topic) writeAfterTail(ctx context.Context, e entry) (int64, error) {
 			sdk.OpGet(t.log(before+1)+"-", sdk.WithPrefix(), sdk.WithKeysOnly()),
 		},
 	}
+	if t.mod == 0 { // messages that have lost their tail must not be followed by lower numbers
+		txn.If = append(txn.If, sdk.CmpMod(t.log(1), "=", 0).WithRange(t.log(sequence.MaxNumber+1)))
+	}
 	for i, v := range e.Values {
 		txn.Then = append(txn.Then, sdk.OpPut(t.key(before+1+int64(i), nonce), v, sdk.WithLease(e.Lease)))
 	}
@@ -166,7 +170,10 @@ func (t *Topic) commit(ctx context.Context, a appending, wasSent bool) (int64, e
 		return a.tail.Seq, nil
 	}
 
-	kv, _ := r.Results[0].Get.First()
+	kv, hasTail := r.Results[0].Get.First()
+	if !hasTail && t.mod == 0 && !doubt {
+		return 0, fmt.Errorf("%w: %s", waitqueue.ErrUnrelated, sequence.DescribeOverrun(t.prefix, 0))
+	}
 	if err := t.recordTail(kv, r.Header.Revision); err != nil || !doubt {
 		return 0, err
 	}

@@ -22,6 +22,19 @@ func TestPublish(t *testing.T) {
 		_, err := r.mine.Publish(r.Context(), make([][]byte, 101)...)
 		r.is(err, topic.ErrTooMany)
 	})
+	runBoth(t, "refuses to number below messages that have lost their tail", func(r *rig) {
+		for range 9 {
+			publish(r.T, r.mine, "a")
+		}
+		r.remove("t/tail")
+		for _, to := range []*topic.Topic{r.mine, r.other} {
+			_, err := to.Publish(r.Context(), []byte("b"))
+			r.is(err, waitqueue.ErrUnrelated)
+		}
+		r.set("t/tail", `{"seq":9}`)
+		r.equal(publish(r.T, r.mine, "c"), int64(10))
+		r.expect(topic.FromOldest(), "8:a 9:a 10:c")
+	}, topic.WithMaxCount(3))
 	runBoth(t, "waits for its turn no longer than its context lasts", func(r *rig) {
 		r.At(writes, recipetest.Before(func() {
 			for range 2 {

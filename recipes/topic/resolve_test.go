@@ -169,6 +169,15 @@ func TestAQuotaIsARefusal(t *testing.T) {
 		publish(r.T, r.mine, "d")
 		r.expect(topic.FromOldest(), "3:c 4:d")
 	}, topic.WithMaxCount(2))
+	runBoth(t, "nor after a lost response while the topic fills", func(r *rig) {
+		r.setQuota(4)
+		publish(r.T, r.mine, "a")
+		r.At(writes, recipetest.LoseResponse)
+		for _, value := range []string{"b", "c", "d"} {
+			publish(r.T, r.mine, value)
+		}
+		r.expect(topic.FromOldest(), "2:b 3:c 4:d")
+	}, topic.WithMaxCount(3))
 }
 
 func TestACallerThatGivesUp(t *testing.T) {

@@ -129,7 +129,8 @@ func positionOf(ctx context.Context, view *machine.View, prefix []byte) (*muster
 	return position, toStatus(err)
 }
 
-// Resolve writes the fence, and then searches the member's view for the request's keys.
+// Resolve writes the fence, and then searches the member's view for the request's keys. It searches
+// even if the fence is refused, and returns that refusal only if the outcome remains unknown.
 func (s *sequenceServer) Resolve(ctx context.Context, r *musterpb.ResolveRequest) (*musterpb.ResolveResponse, error) {
 	if s.node.View().Level < machine.AppendSince { // this member may lag behind the one that got the request
 		if err := s.node.ReadBarrier(ctx); err != nil {
@@ -143,13 +144,22 @@ func (s *sequenceServer) Resolve(ctx context.Context, r *musterpb.ResolveRequest
 		Revision: r.Since.GetRevision(), Created: r.Since.GetCreated(), Last: r.Since.GetLast(),
 	}
 	fence := &musterpb.AppendRequest{Prefix: r.Prefix, Since: since, Fence: true}
-	res, err := s.submitMessage(ctx, machine.Append, fence)
-	if err != nil {
-		return nil, err
+	_, refusal := s.submitMessage(ctx, machine.Append, fence)
+	switch status.Code(refusal) {
+	case codes.OK:
+	case codes.PermissionDenied, codes.FailedPrecondition, codes.ResourceExhausted:
+		if errors.Is(refusal, rpctypes.ErrGRPCRequestTooManyRequests) {
+			return nil, refusal // the client tries again
+		}
+		if err := s.node.ReadBarrier(ctx); err != nil { // the fence may not have been proposed
+			return nil, toStatus(err)
+		}
+	default:
+		return nil, refusal
 	}
 
 	// The search examines at most the changes since the client's position.
-	leave, err := s.limits.turn(ctx, res.Rev-since.Revision)
+	leave, err := s.limits.turn(ctx, s.node.View().KV.Rev()-since.Revision)
 	if err != nil {
 		return nil, err
 	}
@@ -162,6 +172,9 @@ func (s *sequenceServer) Resolve(ctx context.Context, r *musterpb.ResolveRequest
 	found, err := machine.FindAppend(view, p, r)
 	if errors.Is(err, machine.ErrMalformed) {
 		return nil, status.Error(codes.InvalidArgument, "muster: "+err.Error())
+	}
+	if refusal != nil && found.GetOutcome() == musterpb.ResolveResponse_UNKNOWN {
+		return nil, refusal
 	}
 	return found, toStatus(err)
 }

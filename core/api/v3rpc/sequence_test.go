@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
@@ -132,6 +133,50 @@ func TestResolveFindsOrFencesARequest(t *testing.T) {
 	}
 	if err := s.do(late); err != nil || s.since.Last != 1 {
 		t.Errorf("the fenced request: %v at %v", err, s.since)
+	}
+}
+
+func TestResolveWithoutAccessToTheFence(t *testing.T) {
+	for name, tc := range map[string]struct {
+		logEnd, fence string
+		late          codes.Code // the result for a request that was not executed
+	}{
+		"a role for the tail and the values": {logEnd: "s/log0"},
+		"a role for some of the values":      {logEnd: "s/log/1", late: codes.PermissionDenied},
+		"a value in the fence":               {logEnd: "s/log0", fence: "mine", late: codes.FailedPrecondition},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a := newSequenceFixture(t)
+			a.grant(t.Context(), "s/tail", "")
+			a.grant(t.Context(), "s/log/", tc.logEnd)
+			mustCall(t, a.auth.RoleGrantPermission, t.Context(), &pb.AuthRoleGrantPermissionRequest{
+				Name: "app", Perm: &authpb.Permission{Key: []byte("s/log"), RangeEnd: []byte("s/log0")},
+			})
+			if tc.fence != "" {
+				mustCall(t, a.kv.Put, t.Context(), &pb.PutRequest{Key: []byte("s/fence"), Value: []byte(tc.fence)})
+			}
+			a.enable()
+			ctx, digest := a.as("alice"), sha256.Sum256(nil)
+			s := a.appender(ctx)
+			resolve := func(since *musterpb.SequencePosition) (*musterpb.ResolveResponse, error) {
+				return musterpb.NewSequenceClient(a.conn).Resolve(ctx,
+					&musterpb.ResolveRequest{Prefix: []byte("s/"), Since: since, Count: 1, Digest: digest[:]})
+			}
+			var before *musterpb.SequencePosition
+			for range 2 { // the first request would be stale without a fence, because it creates the tail
+				before = s.since
+				r := &musterpb.AppendRequest{Prefix: []byte("s/"), Values: [][]byte{nil}, Since: before}
+				a.expect("appending", s.do(r), nil)
+			}
+
+			if got, err := resolve(before); err != nil || got.Last != 2 {
+				t.Errorf("the executed request: %v, %v", got, err)
+			}
+			got, err := resolve(s.since)
+			if status.Code(err) != tc.late || err == nil && got.Outcome != musterpb.ResolveResponse_NOT_APPENDED {
+				t.Errorf("the late request: %v, %v", got, err)
+			}
+		})
 	}
 }
 

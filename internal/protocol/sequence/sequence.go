@@ -10,13 +10,22 @@
 package sequence
 
 import (
+	"bytes"
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
+	"fmt"
 )
 
 // ErrUnrelated means that a key under the prefix holds something that a sequence would not store.
 var ErrUnrelated = errors.New("the prefix holds data that is not part of a sequence")
+
+// DescribeOverrun explains that there are values beyond the number last in the tail, and what to do.
+func DescribeOverrun(prefix string, last int64) string {
+	return fmt.Sprintf(`%q is missing or ends at number %d, but %q has later keys; delete them, or keep them by `+
+		`putting {"seq":N} in the tail, where N is the last key's hexadecimal number in decimal`,
+		TailKey(prefix), last, LogPrefix(prefix))
+}
 
 const (
 	// MaxValues limits the values of one request.
@@ -43,6 +52,12 @@ func TailKey(prefix string) string { return prefix + TailName }
 
 // FenceKey returns the key of the fence.
 func FenceKey(prefix string) string { return prefix + FenceName }
+
+// IsFence reports whether a key and its value look like the fence of a sequence whose prefix ends
+// with a slash.
+func IsFence(key, value []byte) bool {
+	return len(value) == 0 && bytes.HasSuffix(key, []byte("/"+FenceName))
+}
 
 // LogPrefix returns the prefix of the values' keys.
 func LogPrefix(prefix string) string { return prefix + LogName }

@@ -183,6 +183,8 @@ func (k *protector) restoreTopic(ctx context.Context, topic string, changes []*C
 		switch {
 		case c.kind == sequence, c.skip != "":
 		case !isMessage && end.Seq == 0: // it only looks like a cursor or a fence
+		case c.Action == Create && c.Key == topic+stored.FenceName:
+			c.skip = Expired // a new tail ends earlier requests too, and a quota may have no room for both
 		case !isMessage:
 			c.onlyIfMissing(record)
 		case c.Action != Create:

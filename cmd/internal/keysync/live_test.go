@@ -264,6 +264,19 @@ func TestATopicKeepsItsFence(t *testing.T) {
 	})
 }
 
+func TestADeletedTopicReturnsWithoutItsFence(t *testing.T) {
+	eachWayBack(t, func(r *rig, mark func() func() *Plan) {
+		r.publish(topic.New(r.client, "/app/t"), "a")
+		r.put("/app/t/fence", "")
+		goBack := mark()
+		r.clear("/app/t/")
+
+		goBack()
+		r.expect("/app/t/fence", map[string]string{})
+		r.expectMessages(r.subscribe("/app/t", topic.FromOldest()), "1a")
+	})
+}
+
 func TestADeletedTopicContinuesAfterItsHighestNumber(t *testing.T) {
 	eachWayBack(t, func(r *rig, mark func() func() *Plan) {
 		news := topic.New(r.client, "/app/t")

@@ -92,13 +92,14 @@ func registerUnbounded(ctx context.Context, mux *runtime.ServeMux, conn *grpc.Cl
 }
 
 // matchHeader selects the HTTP headers that are forwarded as gRPC metadata: those that propagate
-// traces, and those that grpc-gateway forwards by default.
+// traces, the standard ones, and those that begin with Grpc-Metadata-. The last carry etcd's clients'
+// tokens and an agent's marks, and can set nothing that a gRPC client cannot.
 func matchHeader(header string) (string, bool) {
 	switch header {
 	case "Traceparent", "Tracestate", "Baggage":
 		return strings.ToLower(header), true
 	}
-	return runtime.DefaultHeaderMatcher(header)
+	return runtime.LegacyHeaderMatcher(header)
 }
 
 // Mux is the client port's router.

@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/prereq"
@@ -30,7 +31,9 @@ func TestNodesEtcd3PassesItsOwnSuite(t *testing.T) {
 			filepath.Join(modules, "mocha/bin/mocha.js"), "--exit", "--timeout=10000",
 			"--require", "./testdata/node/etcd3_suite.js", "--require", filepath.Join(home, "lib/test/_setup.js"),
 		}
-		env := []string{"NODE_PATH=" + modules, "ETCD3=" + home, "ETCD_ADDR=" + e.addr, "ETCD_VERSION=3.7.3"}
+		// The library sends its host as TLS's server name, and Node.js refuses an IP address there.
+		addr := strings.Replace(e.addr, "127.0.0.1", "localhost", 1)
+		env := []string{"NODE_PATH=" + modules, "ETCD3=" + home, "ETCD_ADDR=" + addr, "ETCD_VERSION=3.7.3"}
 		if plain {
 			env = append(env, "PLAIN=1")
 		} else {

@@ -168,7 +168,7 @@ func TestAppendIsRefusedWhileValuesLieBeyondTheTail(t *testing.T) {
 	}
 	r.mustApply(machine.DeleteRange, marshal(t, &pb.DeleteRangeRequest{Key: []byte("s/tail")}))
 	err := r.append(r.nextAppend("v"))
-	if !errors.Is(err, sequence.ErrUnrelated) || !strings.Contains(err.Error(), `{"seq":N}`) {
+	if !errors.Is(err, sequence.ErrUnrelated) || !strings.Contains(err.Error(), `{"seq":N,"bytes":B}`) {
 		t.Fatalf("got %v, want ErrUnrelated with a remedy", err)
 	}
 	must.Do(t, r.put("s/tail", `{"seq":9}`, 0))

@@ -23,7 +23,8 @@ var ErrUnrelated = errors.New("the prefix holds data that is not part of a seque
 // DescribeOverrun explains that there are values beyond the number last in the tail, and what to do.
 func DescribeOverrun(prefix string, last int64) string {
 	return fmt.Sprintf(`%q is missing or ends at number %d, but %q has later keys; delete them, or keep them by `+
-		`putting {"seq":N} in the tail, where N is the last key's hexadecimal number in decimal`,
+		`putting {"seq":N,"bytes":B} in the tail, where N is the last key's hexadecimal number in decimal, `+
+		`and B is at least the size of all values`,
 		TailKey(prefix), last, LogPrefix(prefix))
 }
 

@@ -106,7 +106,7 @@ func TestBodyErrorsUseJSONTerms(t *testing.T) {
 		`{"ttl":1.5}`:                   "ttl: want a whole number, got a number 1.5",
 		`{"weight":-1}`:                 "weight: want a non-negative whole number, got a number -1",
 		`{"tags":"v1"}`:                 "tags: want a list in [], got a string",
-		`{"endpoints":[{"port":"80"}]}`: "endpoints.port: want a non-negative whole number, got a string",
+		`{"endpoints":[{"port":"80"}]}`: "endpoints.0.port: want a non-negative whole number, got a string",
 		`[]`:                            "the body is a JSON array: want an object",
 		`{} {}`:                         "unexpected data after the JSON value",
 		`{"tag":[]}`:                    `unknown field "tag"`,

@@ -2,6 +2,7 @@ package keysync
 
 import (
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
@@ -21,7 +22,7 @@ type consulEntry struct {
 
 func parseConsul(text string, maxKeys int) (*File, error) {
 	f := &File{Consul: true}
-	dec := json.NewDecoder(strings.NewReader(text))
+	dec := jsontext.NewDecoder(strings.NewReader(text))
 	// The decoder's messages are not passed on, because they can quote a value.
 	fail := func(err error) error {
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
@@ -29,15 +30,19 @@ func parseConsul(text string, maxKeys int) (*File, error) {
 		}
 		return fmt.Errorf("entry %d is not in the format of 'consul kv export', which is JSON with a key, flags and a base64 value", len(f.entries)+1)
 	}
-	if _, err := dec.Token(); err != nil {
+	if _, err := dec.ReadToken(); err != nil {
 		return nil, fail(err)
 	}
-	for dec.More() {
+	for dec.PeekKind() != jsontext.KindEndArray {
 		if len(f.entries) == maxKeys {
 			return nil, tooManyKeys(maxKeys)
 		}
+		raw, err := dec.ReadValue()
+		if err != nil {
+			return nil, fail(err)
+		}
 		var in consulEntry
-		if err := dec.Decode(&in); err != nil {
+		if err := json.Unmarshal(raw, &in); err != nil {
 			return nil, fail(err)
 		}
 		e, err := in.entry()
@@ -46,10 +51,10 @@ func parseConsul(text string, maxKeys int) (*File, error) {
 		}
 		f.entries = append(f.entries, e)
 	}
-	if _, err := dec.Token(); err != nil {
+	if _, err := dec.ReadToken(); err != nil {
 		return nil, fail(err)
 	}
-	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
+	if _, err := dec.ReadToken(); !errors.Is(err, io.EOF) {
 		return nil, errors.New("text follows the list of keys: import one export at a time")
 	}
 	return f, nil

@@ -33,6 +33,7 @@ type queueWorker struct {
 
 	name    string
 	command []string
+	pipe    *pipePrinter // nil unless items are printed to a pipe
 }
 
 func queueTakeCommand(g *globals) *cobra.Command {
@@ -42,7 +43,10 @@ func queueTakeCommand(g *globals) *cobra.Command {
 		Short: "Take an item from a queue, and print it or pass it to a command",
 		Long: `Wait for an item and run COMMAND with the item on standard input. If COMMAND succeeds, the item is
 completed. Otherwise the item is returned to the queue, and the exit code is that of COMMAND.
-Without COMMAND, the item is completed as soon as it is printed, so a pipe can lose it.
+
+Without COMMAND, the item is completed when it is printed or, if the output is a pipe on Linux, when
+the reader has taken it. An item that stays unread is returned without counting the attempt. Unless
+with --forever, it is also completed if the reader keeps the pipe open but takes nothing for 2 s.
 
 COMMAND gets the environment variables MUSTER_ITEM (the value, if it is text under 100 KiB),
 MUSTER_ITEM_ID, MUSTER_ITEM_ATTEMPT (starting at 1) and MUSTER_ITEM_TOKEN. The token increases with
@@ -80,6 +84,14 @@ death in a row, up to 5 minutes.`,
 			client, err := v.open(ctx)
 			if err != nil {
 				return err
+			}
+			if len(t.command) == 0 {
+				if t.pipe, err = v.openPipe(!t.forever); err != nil {
+					return err
+				}
+				if t.pipe != nil {
+					defer t.pipe.Close()
+				}
 			}
 			limit := queue.WithMaxAttempts(t.maxAttempts)
 			if t.noWait {
@@ -167,7 +179,7 @@ func (t *queueWorker) takeIfReady(ctx context.Context, q *queue.Queue) error {
 // stopped or is itself at fault, settled is false, and closing the consumer releases the item.
 func (t *queueWorker) process(ctx context.Context, item *queue.Item) (settled bool, err error) {
 	if len(t.command) == 0 {
-		if err := t.print(itemLine{ID: item.ID, Value: item.Value, Attempts: item.Attempt, Put: item.Put}); err != nil {
+		if err := t.printItem(ctx, item); err != nil {
 			return false, err
 		}
 		return true, t.settle(ctx, item, nil)
@@ -183,6 +195,16 @@ func (t *queueWorker) process(ctx context.Context, item *queue.Item) (settled bo
 		return false, err
 	}
 	return true, t.settle(ctx, item, err)
+}
+
+// printItem prints item, and waits until a pipe's reader has taken it. It waits even if the claim is
+// lost, or else each new session would add a copy to the pipe and cost the item an attempt.
+func (t *queueWorker) printItem(ctx context.Context, item *queue.Item) error {
+	line := itemLine{ID: item.ID, Value: item.Value, Attempts: item.Attempt, Put: item.Put}
+	if t.pipe == nil {
+		return t.print(line)
+	}
+	return t.pipe.print(ctx, line)
 }
 
 // passItem gives cmd an item's value as its input and, if it fits, in a variable. Linux allows 128

@@ -3,6 +3,7 @@ package ctl
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -12,10 +13,22 @@ import (
 	"github.com/musterhq/muster/recipes/topic"
 )
 
+// A subscriber implements "topic subscribe".
+type subscriber struct {
+	*invocation
+
+	cursor   string
+	count    int
+	stopping signalPolicy
+
+	topic   *topic.Topic
+	start   topic.Start
+	command []string
+}
+
 func topicSubscribeCommand(g *globals) *cobra.Command {
-	var from, cursor string
-	var count int
-	var stopping signalPolicy
+	var s subscriber
+	var from string
 	cmd := &cobra.Command{
 		Use:   "subscribe NAME [-- COMMAND [ARG...]]",
 		Short: "Print messages as they are published, or run a command for each",
@@ -30,24 +43,24 @@ COMMAND gets the message on standard input, and its number in MUSTER_MESSAGE_SEQ
 saved only after COMMAND has succeeded. If COMMAND fails, the subscriber exits with its exit code.
 Signals are handled as in 'muster ctl queue take'.
 
-Without COMMAND, the position is saved as soon as a message is printed. A reader behind a pipe
-therefore loses its unread messages when it stops.`,
+Without COMMAND, the position is saved when a message is printed or, if the output is a pipe on
+Linux, when the reader has taken it. With --count, a reader that keeps the pipe open but takes
+nothing for 2 s is not waited for: the run prints the rest and saves the position.`,
 		Example: `  muster ctl topic subscribe prices
   muster ctl topic subscribe prices --from oldest --count 10
   muster ctl topic subscribe config --cursor web-1 \
     -- sh -c 'cat > app.conf && ./reload'`,
 		RunE: g.runPrinting(messageResult{}, func(ctx context.Context, v *invocation, args []string) error {
-			var command []string
 			if v.cmd.ArgsLenAtDash() == 1 {
-				args, command = args[:1], args[1:]
+				args, s.command = args[:1], args[1:]
 			}
 			if len(args) != 1 {
 				return badArgs("topic subscribe needs one argument, the topic's name; put '--' before a command")
 			}
-			if cursor == "" && v.cmd.Flags().Changed("cursor") {
+			if s.cursor == "" && v.cmd.Flags().Changed("cursor") {
 				return badArgs("topic subscribe: --cursor is empty: specify a name, or omit the flag")
 			}
-			start, err := parseStart(from, cursor, v.cmd.Flags().Changed("from"))
+			start, err := parseStart(from, s.cursor, v.cmd.Flags().Changed("from"))
 			if err != nil {
 				return err
 			}
@@ -55,52 +68,93 @@ therefore loses its unread messages when it stops.`,
 			if err != nil {
 				return err
 			}
-			ctx, stop := stopping.catch(ctx, command)
+			s.invocation, s.topic, s.start = v, topic.New(client, args[0]), start
+			ctx, stop := s.stopping.catch(ctx, s.command)
 			defer stop()
 			v.warnIfUnreachable(ctx, client, strings.TrimSuffix(args[0], "/"))
-			t, n := topic.New(client, args[0]), 0
-			for m, err := range t.Subscribe(ctx, start) {
-				if ctx.Err() != nil {
-					return nil
-				}
-				if err != nil {
-					return err
-				}
-				switch {
-				case m.Missed == 0 && len(command) > 0:
-					job := v.job(command, fmt.Sprint("MUSTER_MESSAGE_SEQ=", m.Seq))
-					job.Stdin = bytes.NewReader(m.Value)
-					var stopped bool
-					if stopped, err = v.supervise(ctx, context.WithoutCancel(ctx), job, stopping); stopped {
-						fmt.Fprintf(v.err, "Warning: message %d: the subscriber was stopped; it counts as unread%s\n",
-							m.Seq, explainDoubt(err))
-						return nil
-					}
-					n++
-				case m.Missed == 0:
-					err = v.print(messageResult{m.Seq, m.Revision, m.Value})
-					n++
-				case m.Missed < 0:
-					fmt.Fprintf(v.err, "Warning: messages up to sequence number %d may have been missed, because the topic was trimmed or the store was restored\n", m.Seq)
-				default:
-					fmt.Fprintf(v.err, "Warning: %d messages, up to sequence number %d, were trimmed before they could be printed\n", m.Missed, m.Seq)
-				}
-				if err == nil && cursor != "" {
-					err = t.Save(ctx, cursor, m)
-				}
-				if err != nil || n == count && count > 0 {
-					return err
-				}
-			}
-			return nil
+			return s.run(ctx)
 		}),
 	}
 	cmd.Flags().StringVar(&from, "from", "now", "where to begin: now, oldest, or a revision")
-	cmd.Flags().StringVar(&cursor, "cursor", "", "name under which the read position is saved, so that a later run resumes from there")
-	cmd.Flags().IntVar(&count, "count", 0, "exit after this many messages (0: unlimited)")
-	stopping.register(cmd.Flags(), "message")
+	cmd.Flags().StringVar(&s.cursor, "cursor", "",
+		"name under which the read position is saved, so that a later run resumes from there")
+	cmd.Flags().IntVar(&s.count, "count", 0, "exit after this many messages (0: unlimited)")
+	s.stopping.register(cmd.Flags(), "message")
 	complete(cmd, "from", "now", "oldest")
 	return cmd
+}
+
+// errStopped ends a subscription whose command was stopped by a signal.
+var errStopped = errors.New("the subscriber was stopped")
+
+// run handles messages until ctx ends or the count is reached.
+func (s *subscriber) run(ctx context.Context) error {
+	if s.cursor != "" && len(s.command) == 0 {
+		pipe, err := s.openPipe(s.count > 0)
+		if err != nil {
+			return err
+		}
+		if pipe != nil {
+			defer pipe.Close()
+			return s.pipeMessages(ctx, pipe)
+		}
+	}
+
+	err := s.receive(ctx, func(m topic.Message) error {
+		if err := s.process(ctx, m); err != nil || s.cursor == "" {
+			return err
+		}
+		return s.topic.Save(ctx, s.cursor, m)
+	})
+	if errors.Is(err, errStopped) {
+		return nil
+	}
+	return err
+}
+
+// receive calls handle for each message and gap, until that fails, ctx ends or the count is reached.
+func (s *subscriber) receive(ctx context.Context, handle func(topic.Message) error) error {
+	n := 0
+	for m, err := range s.topic.Subscribe(ctx, s.start) {
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case err != nil:
+			return err
+		case m.Missed == 0:
+			n++
+		case m.Missed < 0:
+			fmt.Fprintf(s.err, "Warning: messages up to sequence number %d may have been missed, "+
+				"because the topic was trimmed or the store was restored\n", m.Seq)
+		default:
+			fmt.Fprintf(s.err, "Warning: %d messages, up to sequence number %d, "+
+				"were trimmed before they could be printed\n", m.Missed, m.Seq)
+		}
+		if err := handle(m); err != nil || (s.count > 0 && n == s.count) {
+			return err
+		}
+	}
+	return nil
+}
+
+// process prints m or runs the command on it, unless m is a gap.
+func (s *subscriber) process(ctx context.Context, m topic.Message) error {
+	if m.Missed != 0 {
+		return nil
+	}
+	if len(s.command) == 0 {
+		return s.print(messageResult{m.Seq, m.Revision, m.Value})
+	}
+
+	job := s.job(s.command, fmt.Sprint("MUSTER_MESSAGE_SEQ=", m.Seq))
+	job.Stdin = bytes.NewReader(m.Value)
+	stopped, err := s.supervise(ctx, context.WithoutCancel(ctx), job, s.stopping)
+	if stopped {
+		fmt.Fprintf(s.err, "Warning: message %d: the subscriber was stopped; it counts as unread%s\n",
+			m.Seq, explainDoubt(err))
+		return errStopped
+	}
+	return err
 }
 
 func parseStart(from, cursor string, given bool) (topic.Start, error) {

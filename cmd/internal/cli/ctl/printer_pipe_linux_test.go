@@ -264,3 +264,24 @@ func testIdleReaderOfMessages(r pipeRig) {
 	p.wantExit(exitBrokenPipe)
 	r.wantNext("d")
 }
+
+// This test compacts the store, so it has its own.
+func TestAGapIsSavedWithoutAPipesReader(t *testing.T) {
+	cluster := mustertest.Start(t, 1)
+	r := pipeRig{jobRig{t, cluster.Endpoints()[0]}, cluster.Client(), "news", "topic"}
+	r.add("a", "b", "c")
+	r.wantNext("a")
+	r.run("del "+r.name+"/log/ --prefix", "", 0, "3")
+	r.add("d")
+	now := must.Have(r.client.Get(r.Context(), r.name))(r).Header.Revision
+	r.run(fmt.Sprint("compaction ", now), "", 0, "")
+
+	p := r.pipe(r.args(false))
+	p.awaitUnread()
+	p.Close()
+	p.cmd.Wait()
+	c := r.start(r.args(true), "")
+	if c.wait(); !strings.Contains(p.stderr.String(), "2 messages") || c.out.String()+c.err.String() != "d\n" {
+		r.Errorf("the first run warns %q; the next prints %q and %q", p.stderr, c.out, c.err)
+	}
+}

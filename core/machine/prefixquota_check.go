@@ -78,7 +78,7 @@ func (m *Machine) checkNetGrowth(r *txnRequest) error {
 		return err
 	}
 	run.next = 0
-	plan := writePlan{state: w.Tx}
+	plan := writePlan{state: w.Tx, level: m.level}
 	plan.collect(&run, r)
 	slices.SortFunc(plan.deletes, func(a, b plannedDelete) int { return strings.Compare(a.Begin(), b.Begin()) })
 
@@ -106,6 +106,7 @@ func (m *Machine) checkNetGrowth(r *txnRequest) error {
 // put twice, but a key may be both put and deleted, in either order.
 type writePlan struct {
 	state   reader
+	level   Level
 	puts    []plannedPut
 	deletes []plannedDelete
 }
@@ -197,6 +198,9 @@ func (w *writePlan) effect(prefix string, puts []plannedPut) (growth Amount, cla
 			continue
 		}
 		c, moved := keyspace.Growth{Key: p.key, Bytes: delta.Bytes, New: !existed, Token: leaseID != 0 && len(value) == 0}.Class(exists)
+		if w.level >= pauseLevel && keyspace.IsQueuePause(p.key, value) {
+			c, moved = keyspace.ClassOperator, false
+		}
 		class = min(class, c)
 		if moved {
 			moves++

@@ -16,6 +16,10 @@ const reserveLevel Level = 3
 // consumerLevel is the feature level that opened the reserve to the consumers of queues.
 const consumerLevel Level = 4
 
+// pauseLevel is the feature level that opened the reserve, and the margins of prefix quotas, to the
+// pauses of queues.
+const pauseLevel Level = 6
+
 // reserveAccount tracks the use of the reserve.
 type reserveAccount struct {
 	// spent is the number of reserve bytes in use. It is replicated, and never exceeds the amount
@@ -44,6 +48,9 @@ func (p *putRequest) reserveClass(m *Machine) keyspace.Class {
 func (p *putRequest) consumerClass(m *Machine) keyspace.Class {
 	if m.level < consumerLevel {
 		return keyspace.ClassNone
+	}
+	if m.level >= pauseLevel && keyspace.IsQueuePause(p.key, p.value) {
+		return keyspace.ClassOperator
 	}
 	return keyspace.ClassOfQueue(p.key, p.value, p.lease != 0)
 }

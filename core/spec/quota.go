@@ -143,6 +143,7 @@ var (
 	linkCursor    = regexp.MustCompile(`^/muster/(far/[^/]*|link/[^/]*/[^/]*/[^/]*)/cursor$`)
 	linkLock      = regexp.MustCompile(`^/muster/link/([^/]*/){2,}lock/[^/]*$`)
 	queueConsumer = regexp.MustCompile(`/(marks|present|waiting|keepers)/`)
+	queuePause    = regexp.MustCompile(`/marks/paused$`)
 	queueItem     = regexp.MustCompile(`/(ready|held|dead)/`)
 )
 
@@ -166,6 +167,8 @@ func (s *State) marginQuarters(after *State, prefix string) int64 {
 		quarters := int64(0)
 		switch instance := instanceState.FindStringSubmatch(key); {
 		case growth > 64<<10:
+		case queuePause.MatchString(key) && size(kv) <= 8<<10 && !strings.HasPrefix(key, "/muster/v1/"):
+			quarters = 4
 		case instance != nil && s.keys["/muster/v1/inst/"+instance[1]+instance[2]] == nil:
 		case operatorState.MatchString(key):
 			quarters = 4

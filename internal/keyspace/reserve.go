@@ -30,8 +30,8 @@ const (
 	// the cursors and locks of data centre links. These writes may use three quarters of the
 	// reserve, so that flapping checks leave space for operators' writes.
 	ClassStatus
-	// ClassOperator is the class of overrides, their notes and their leases. They may use the whole
-	// reserve.
+	// ClassOperator is the class of overrides, their notes and their leases, and of the pauses of
+	// queues. They may use the whole reserve.
 	ClassOperator
 )
 
@@ -96,6 +96,19 @@ func ClassOfQueue(key, value []byte, leased bool) Class {
 		return ClassFailure
 	}
 	return ClassNone
+}
+
+// QueuePause is the key under a queue's NAME/ that pauses it.
+const QueuePause = "marks/paused"
+
+// maxQueuePause is the maximum combined size of key and value for a pause that uses the reserve.
+const maxQueuePause = 8 << 10
+
+// IsQueuePause reports whether a put pauses a queue. From feature level 6, such a put has
+// ClassOperator, in a full store if it is part of a transaction, and under a full prefix quota.
+func IsQueuePause(key, value []byte) bool {
+	return len(key)+len(value) <= maxQueuePause && bytes.HasSuffix(key, []byte("/"+QueuePause)) &&
+		!hasPrefix(key, Registry)
 }
 
 const itemID = `[0-9a-f]{2}-[0-9a-f]{13}-[0-9a-f]{12}$`

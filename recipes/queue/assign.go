@@ -33,10 +33,15 @@ type dispatcher struct {
 	lastItem  string   // items after this key are unknown; "" if all are known
 	slots     []sdk.KV // in the order in which they became known
 	moreSlots bool     // whether the store may hold wait slots that the dispatcher has not read
+	isPaused  bool
 }
 
 func (d *dispatcher) recordEvent(e sdk.Event) {
 	if e.KV.ModRevision <= d.rev {
+		return
+	}
+	if e.KV.Key[len(d.prefix):] == paused {
+		d.isPaused = e.Type == sdk.Put
 		return
 	}
 	isSlot, known := strings.HasPrefix(e.KV.Key[len(d.prefix):], waiting), &d.items
@@ -68,7 +73,7 @@ func (d *dispatcher) recordEvent(e sdk.Event) {
 // dispatchKnown assigns the items that d has learned of from its watch, until it runs out of items
 // or wait slots.
 func (d *dispatcher) dispatchKnown(ctx context.Context) error {
-	for (len(d.items) > 0 || d.lastItem != "") && (len(d.slots) > 0 || d.moreSlots) {
+	for !d.isPaused && (len(d.items) > 0 || d.lastItem != "") && (len(d.slots) > 0 || d.moreSlots) {
 		if d.strict || len(d.items) == 0 || len(d.slots) == 0 {
 			return d.dispatch(ctx)
 		}
@@ -96,6 +101,7 @@ func (d *dispatcher) dispatch(ctx context.Context) error {
 	look := []sdk.Op{
 		sdk.OpGet(d.key(ready), sdk.WithPrefix(), sdk.WithLimit(n)),
 		sdk.OpGet(d.key(waiting), sdk.WithPrefix(), sdk.WithKeysOnly(), sdk.WithLimit(2*dispatchLen)),
+		d.readPause(),
 	}
 	together := !d.isSubstitute
 	for t := (sdk.Txn{}); ; {
@@ -108,12 +114,12 @@ func (d *dispatcher) dispatch(ctx context.Context) error {
 		}
 		hands, looked := r.Results[:len(r.Results)-len(look)], r.Results[len(r.Results)-len(look):]
 		d.rev, d.items, d.slots = r.Header.Revision, looked[0].Get.KVs, looked[1].Get.KVs
-		d.lastItem, d.moreSlots = "", looked[1].Get.More
+		d.lastItem, d.moreSlots, d.isPaused = "", looked[1].Get.More, len(looked[2].Get.KVs) > 0
 		if looked[0].Get.More {
 			d.lastItem = d.items[len(d.items)-1].Key
 		}
 		lost := d.isSubstitute && slices.ContainsFunc(hands, func(h sdk.OpResult) bool { return !h.Txn.Succeeded })
-		if lost || len(d.items) == 0 || len(d.slots) == 0 {
+		if lost || d.isPaused || len(d.items) == 0 || len(d.slots) == 0 {
 			return nil
 		}
 		together = together && r.Succeeded
@@ -141,6 +147,7 @@ func (d *dispatcher) send(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error)
 // that assigns them. If the "together" argument is true, the assignments all succeed or all fail,
 // which is cheaper for the member.
 func (d *dispatcher) plan(together bool) (t sdk.Txn, err error) {
+	t.If = []sdk.Cmp{d.notPaused()}
 	slices.SortFunc(d.items, byKey)
 	for n, size := 0, 0; n < d.batchLimit() && len(d.items) > 0 && len(d.slots) > 0; n, d.items = n+1, d.items[1:] {
 		if size += len(d.items[0].Value); size > batchBytes && len(t.Then) > 0 {

@@ -50,7 +50,7 @@ type sendFunc func(sdk.Txn) error
 // nowhere is the destination of an item that is deleted.
 const nowhere = ""
 
-func (q *Queue) moveOp(m move) sdk.Op {
+func (q *Queue) moveTxn(m move) sdk.Txn {
 	id := base(m.from.Key)
 	t := sdk.Txn{
 		If:   []sdk.Cmp{sdk.CmpMod(m.from.Key, "=", m.from.ModRevision)},
@@ -69,7 +69,7 @@ func (q *Queue) moveOp(m move) sdk.Op {
 	if m.owner != "" {
 		t.If = append(t.If, sdk.CmpCreate(m.owner, "=", 0))
 	}
-	return sdk.OpTxn(t)
+	return t
 }
 
 // moveAll passes the moves to send, in transactions with one nested transaction for each. It splits
@@ -104,7 +104,7 @@ func (q *Queue) packMoves(moves []move) (t sdk.Txn) {
 			break
 		}
 		packed[id], delays[m.delay] = true, m.delay != 0
-		t.Then = append(t.Then, q.moveOp(m))
+		t.Then = append(t.Then, sdk.OpTxn(q.moveTxn(m)))
 	}
 	return t
 }

@@ -125,9 +125,13 @@ func (w *window) recordResult(p pick, untried []sdk.KV, missed, got int) {
 	}
 }
 
-// claimReady claims up to n ready items. The result is empty only if no item is ready.
+// claimReady claims up to n ready items. The result is empty only if no item is ready, or the
+// queue is paused.
 func (c *Consumer) claimReady(ctx context.Context, n int) ([]*Item, error) {
 	for {
+		if still, _, err := c.isStillPaused(ctx); still || err != nil {
+			return nil, err
+		}
 		if some, found, err := c.claimOnce(ctx, n); err != nil || len(some) > 0 || !found {
 			return some, err
 		}
@@ -185,8 +189,8 @@ func (c *Consumer) claimPick(ctx context.Context, p pick, rev int64) ([]*Item, e
 	t := sdk.Txn{
 		// If this request is delayed, Consumer.fence can make it fail by changing the lease marker
 		// key that these conditions check.
-		If:   []sdk.Cmp{sdk.CmpCreate(marker, "=", c.rev), sdk.CmpMod(marker, "<", seen+1)},
-		Else: []sdk.Op{sdk.OpGet(marker)},
+		If:   []sdk.Cmp{sdk.CmpCreate(marker, "=", c.rev), sdk.CmpMod(marker, "<", seen+1), c.q.notPaused()},
+		Else: []sdk.Op{sdk.OpGet(marker), c.q.readPause()},
 	}
 	if c.q.strict {
 		// All candidates must be unchanged, and no item may have been inserted before them.
@@ -214,6 +218,7 @@ func (c *Consumer) claimPick(ctx context.Context, p pick, rev int64) ([]*Item, e
 	c.q.observeRevision(r.Header.Revision)
 	if !r.Succeeded {
 		if len(r.Results[0].Get.KVs) > 0 {
+			c.notePause(r.Results[1].Get)
 			return nil, nil
 		}
 		return nil, c.markerError(ctx)

@@ -37,6 +37,9 @@ type Consumer struct {
 	unanswered atomic.Int32
 	dispatched atomic.Bool // a Wait request may have been sent to the member; see waitAtMember
 
+	sawPause     atomic.Bool   // the queue was paused when the consumer last looked
+	pauseWatcher chan struct{} // has an element while a goroutine watches for the end of a pause
+
 	ctx    context.Context // ends with the session or Close
 	cancel context.CancelCauseFunc
 	wg     sync.WaitGroup
@@ -58,7 +61,7 @@ const fewConsumers = 16
 // Join registers a consumer on the session. It returns an error if the cluster is unreachable or
 // the session has ended. Close the consumer before its session.
 func (q *Queue) Join(ctx context.Context, s *sdk.Session) (*Consumer, error) {
-	c := &Consumer{q: q, session: s, limit: q.maxAttempts}
+	c := &Consumer{q: q, session: s, limit: q.maxAttempts, pauseWatcher: make(chan struct{}, 1)}
 	c.marker = fmt.Sprintf("%s%x-%016x%s%d", working, s.Lease(), rand.Uint64(), limitTag, c.limit)
 	key := q.key(marks, c.marker)
 	reads := append([]sdk.Op{sdk.OpGet(key), count(q.key(present))}, q.censusOps(0)...)
@@ -216,9 +219,9 @@ func (c *Consumer) releaseAll(ctx context.Context, claims []sdk.KV, kept string)
 	return !failed.Load()
 }
 
-// Claim blocks until it has claimed an item. It waits through outages. It returns an error if ctx
-// or the session ends, the consumer is closed ([ErrClosed]), or a failure is permanent, such as a
-// missing permission.
+// Claim blocks until it has claimed an item. It waits through outages and pauses. It returns an
+// error if ctx or the session ends, the consumer is closed ([ErrClosed]), or a failure is permanent,
+// such as a missing permission.
 func (c *Consumer) Claim(ctx context.Context) (*Item, error) {
 	some, err := c.ClaimUpTo(ctx, 1)
 	if err != nil {
@@ -255,7 +258,7 @@ const maxClaimers = 4
 // items are scarce, competing for them wastes requests, so it waits for the dispatcher to assign an
 // item instead.
 func (c *Consumer) claim(ctx context.Context, n int, first bool) (some []*Item, err error) {
-	if c.window.hasPlenty() {
+	if c.window.hasPlenty() && !c.sawPause.Load() {
 		if c.claimers.Add(1) <= maxClaimers {
 			some, _, err = c.claimOnce(ctx, n)
 		}
@@ -264,17 +267,20 @@ func (c *Consumer) claim(ctx context.Context, n int, first bool) (some []*Item, 
 			return some, err
 		}
 	}
+	if c.sawPause.Load() {
+		return nil, c.awaitUnpause(ctx)
+	}
 	return c.await(ctx, n, first)
 }
 
 // TryClaim claims up to n items, at most 30, without waiting. It returns no items and no error if
-// none is ready.
+// none is ready or the queue is paused.
 func (c *Consumer) TryClaim(ctx context.Context, n int) ([]*Item, error) {
 	ctx, cancel := waitqueue.JoinContext(ctx, c.ctx)
 	defer cancel()
 	n = max(1, min(n, batchLen))
 	some, err := c.claimReady(ctx, n)
-	if err == nil && len(some) == 0 {
+	if err == nil && len(some) == 0 && !c.sawPause.Load() {
 		// Requeue abandoned items here, because there may be no dispatcher running.
 		if _, _, err = c.sweep(ctx); err == nil {
 			some, err = c.claimReady(ctx, n)

@@ -14,9 +14,11 @@ import (
 type Entry struct {
 	ID       string
 	Value    []byte
-	Attempts int       // number of delivery attempts so far
+	Attempts int       // number of delivery attempts so far, including a running one
 	Put      time.Time // when the item was put, by the producer's clock
 	Reason   string    // the reason of the last failure
+	State    State
+	Due      time.Time // when a delayed item becomes ready, to about a second; otherwise zero
 }
 
 // Peek yields the ready items in delivery order, without claiming them. It ends after the first
@@ -37,6 +39,12 @@ func (q *Queue) DeadAfter(ctx context.Context, id string) iter.Seq2[Entry, error
 // It skips the IDs that do not sort after the given ID.
 func (q *Queue) list(ctx context.Context, place, after string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
+		yieldEntry := func(e Entry, err error) bool {
+			if err == nil {
+				e.State = stateAt(place)
+			}
+			return yield(e, err)
+		}
 		var orphans []sdk.KV
 		entries := entryReader{Queue: q}
 		for from, first := q.key(place, after, "\x00"), true; ; first = false {
@@ -58,7 +66,7 @@ func (q *Queue) list(ctx context.Context, place, after string) iter.Seq2[Entry, 
 			orphans = orphans[n:]
 			slices.SortFunc(page, byKey)
 			page = slices.CompactFunc(page, func(a, b sdk.KV) bool { return a.Key == b.Key })
-			if !entries.yieldAll(ctx, page, yield) || !r.More {
+			if !entries.yieldAll(ctx, page, yieldEntry) || !r.More {
 				return
 			}
 		}

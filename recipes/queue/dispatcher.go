@@ -46,9 +46,9 @@ func (d *dispatcher) handleEvents(ctx context.Context, events []sdk.Event, own s
 	var orphans []orphanSpan
 	for _, e := range events {
 		switch key := e.KV.Key[len(d.prefix):]; {
-		case strings.HasPrefix(key, ready), strings.HasPrefix(key, waiting):
+		case strings.HasPrefix(key, ready), strings.HasPrefix(key, waiting), key == paused:
 			d.recordEvent(e)
-		case e.Type == sdk.Put:
+		case e.Type == sdk.Put, strings.HasPrefix(key, withdrawn):
 		case key == marks+own:
 			return ErrRemoved
 		case strings.HasPrefix(key, marks):

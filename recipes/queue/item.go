@@ -259,6 +259,10 @@ func (i *Item) Postpone(ctx context.Context, delay time.Duration, reason string)
 	return i.nack(ctx, delay, reason, 0)
 }
 
+// Fail is like [Item.Nack], but makes the item a dead letter at once. It suits a failure that no
+// retry can cure, such as a malformed value.
+func (i *Item) Fail(ctx context.Context, reason string) error { return i.nack(ctx, 0, reason, 1) }
+
 func (i *Item) nack(ctx context.Context, delay time.Duration, reason string, limit int) error {
 	i.end(ErrSettled)
 	s := i.state

@@ -1,12 +1,13 @@
 package queue
 
 import (
+	"errors"
 	"fmt"
 	"math"
-	"strconv"
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/client/queueitem"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -24,6 +25,9 @@ const (
 	dispatchers = "keepers/" // the keys of the election that chooses the dispatcher
 	// Each put into a bounded queue rewrites this key, which serializes the puts.
 	last = "last"
+	// These are under marks/, which every consumer may read and the dispatcher watches.
+	paused    = queueitem.PauseKey
+	withdrawn = queueitem.Withdrawn
 )
 
 // Prefixes of the two kinds of lease marker. A working marker holds the items that a consumer has
@@ -70,11 +74,7 @@ const limitTag = "-max"
 
 // limitOf returns the attempt limit in a marker's name. Claims that an early release stored have
 // none, so they become ready again, and the next consumer's limit applies.
-func limitOf(marker string) int {
-	_, tag, _ := strings.Cut(marker, limitTag)
-	limit, _ := strconv.Atoi(tag)
-	return limit
-}
+func limitOf(marker string) int { return queueitem.LimitOf(marker) }
 
 // needsNoConsumer is a filter that accepts the moves that any client may make. Only a consumer
 // spreads items, because others, such as ctl, may not know that the order is strict.
@@ -84,7 +84,7 @@ func needsNoConsumer(m move) bool { return !m.spread }
 func anyMove(move) bool { return true }
 
 // base returns the item ID at the end of key.
-func base(key string) string { return key[strings.LastIndexAny(key, "/"+handed)+1:] }
+func base(key string) string { return queueitem.IDOf(key) }
 
 func dir(key string) string { return key[:strings.LastIndexByte(key, '/')+1] }
 
@@ -101,12 +101,7 @@ func newID(priority int8, rev int64, nonce uint64, n int) string {
 // Storing it there saves consumers a read. Longer values stay under items/.
 const maxInlineLen = 1 << 10
 
-// state is the value of an item's key under ready/, held/ or dead/. It is encoded as:
-//
-//   - 1 ATTEMPTS MILLISECONDS "REASON" VALUE
-//
-// The leading 1 is the format version. MILLISECONDS is the time of the put, by the producer's
-// clock. REASON describes the last failure. VALUE is omitted if it is long.
+// state is an item's [queueitem.Record], with the number of losses taken out of its reason.
 type state struct {
 	attempts int
 	put      time.Time
@@ -129,43 +124,23 @@ func (s *state) beginAttempt() {
 }
 
 func (s state) encode() []byte {
-	b := append(make([]byte, 0, 32+len(s.reason)+len(s.value)), "1 "...)
-	b = append(strconv.AppendInt(b, int64(s.attempts), 10), ' ')
-	b = append(strconv.AppendInt(b, s.put.UnixMilli(), 10), ' ')
-	b = strconv.AppendQuote(b, s.storedReason())
-	if s.external {
-		return b
-	}
-	return append(append(b, ' '), s.value...)
+	return queueitem.Record{
+		Attempts: s.attempts, Put: s.put, Reason: s.storedReason(), Value: s.value, External: s.external,
+	}.Encode()
 }
 
 func decode(kv sdk.KV) (s state, err error) {
-	f := strings.SplitN(string(kv.Value), " ", 4)
-	if version, err := strconv.Atoi(f[0]); err == nil && version > 1 && len(f) > 1 {
-		return s, fmt.Errorf("key %q holds %q, which is in a newer format that this release cannot read", kv.Key, kv.Value)
+	r, err := queueitem.Decode(kv.Value)
+	switch {
+	case errors.Is(err, queueitem.ErrNewerFormat):
+		return s, fmt.Errorf("key %q holds %q, which is in %w", kv.Key, kv.Value, err)
+	case err != nil:
+		return s, fmt.Errorf("%w: %q holds %q, which is %w; "+
+			"use another name for the queue, or for whatever wrote that key",
+			waitqueue.ErrUnrelated, kv.Key, kv.Value, err)
 	}
-	if len(f) != 4 || f[0] != "1" {
-		return s, fmt.Errorf("%w: %q holds %q, which is not a queue item; "+
-			"use another name for the queue, or for whatever wrote that key", waitqueue.ErrUnrelated, kv.Key, kv.Value)
-	}
-	ms, err := strconv.ParseInt(f[2], 10, 64)
-	if err == nil {
-		s.attempts, err = strconv.Atoi(f[1])
-	}
-	var quoted string
-	if err == nil {
-		quoted, err = strconv.QuotedPrefix(f[3])
-	}
-	if err == nil {
-		s.reason, err = strconv.Unquote(quoted)
-	}
-	if err != nil {
-		return s, fmt.Errorf("%w: %q: %w", waitqueue.ErrUnrelated, kv.Key, err)
-	}
-	s.put = time.UnixMilli(ms)
-	s.reason, s.losses = parseReason(s.reason)
-	if s.external = len(quoted) == len(f[3]); !s.external {
-		s.value = kv.Value[len(kv.Value)-len(f[3])+len(quoted)+1:]
-	}
+
+	s = state{attempts: r.Attempts, put: r.Put, value: r.Value, external: r.External}
+	s.reason, s.losses = parseReason(r.Reason)
 	return s, nil
 }

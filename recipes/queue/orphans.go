@@ -15,10 +15,11 @@ import (
 // the current one if rev is 0.
 //
 // Members count keys without visiting them, so a search among many delayed items starts by
-// counting. Each write of a delay's marker adds at least one item, which stays until the marker is
-// deleted. A range of markers therefore has no orphans if it has as many items as markers, or as
-// the markers have had writes. An item that was deleted by hand can hide an orphan in its range.
-// For that reason each search has different ranges, and the dispatcher makes one without counting.
+// counting. A delay's marker has at least one item, and each write of it adds at least one. An item
+// that leaves before the marker is deleted is counted under marks/withdrawn/. A range of markers
+// therefore has no orphans if it has as many items as markers, or as the markers have had writes
+// less withdrawals. An item that was deleted by hand can hide an orphan in its range. For that
+// reason each search has different ranges, and the dispatcher makes one without counting.
 
 const (
 	// manyDelayed is the number of delayed items, or of markers, from which counting is worthwhile.
@@ -103,6 +104,7 @@ func (q *Queue) findDue(ctx context.Context, rev int64, n census) (found []orpha
 	var reads []sdk.Op
 	for _, names := range ranges {
 		reads = append(reads, q.sectionOps(rev, names)...)
+		reads = append(reads, names.under(q.key(withdrawn)).get(rev))
 	}
 	r, err := q.readAll(ctx, reads)
 	if err != nil {
@@ -110,10 +112,11 @@ func (q *Queue) findDue(ctx context.Context, rev int64, n census) (found []orpha
 	}
 
 	for i, names := range ranges {
-		if markers, held := r[2*i], r[2*i+1]; n.delayed >= manyDelayed && countWrites(markers.KVs) == held.Count {
+		markers, held, withdrawals := r[3*i], r[3*i+1], r[3*i+2]
+		if n.delayed >= manyDelayed && countWrites(markers.KVs)-countWrites(withdrawals.KVs) == held.Count {
 			continue
 		}
-		some, err := q.searchSection(ctx, rev, q.newSection(names, r[2*i:]))
+		some, err := q.searchSection(ctx, rev, q.newSection(names, r[3*i:]))
 		if err != nil {
 			return nil, err
 		}

@@ -25,6 +25,10 @@ var (
 	ErrSettled = errors.New("queue: item was already acked or nacked")
 	// ErrOverdue is the cause that [Item.Context] reports after the time set by [WithWorkTime].
 	ErrOverdue = errors.New("queue: work time exceeded")
+	// ErrClaimed reports that an item cannot be canceled, because a consumer has claimed it.
+	ErrClaimed = errors.New("queue: item is claimed")
+	// ErrPermanent marks a handler's error that no retry can cure. See [Permanent].
+	ErrPermanent = errors.New("queue: permanent failure")
 	// ErrClosed reports that the consumer is closed.
 	ErrClosed = errors.New("queue: consumer is closed")
 	// ErrRemoved reports that the consumer's keys were deleted, usually with the whole queue.

@@ -114,7 +114,8 @@ func (c *Consumer) deliver(slot string, h assignment) {
 	}
 }
 
-// accept turns an offer into a claim, unless the dispatcher has withdrawn the offer.
+// accept turns an offer into a claim, unless the dispatcher has withdrawn the offer. If the
+// queue has been paused, it releases the item.
 //
 //nolint:contextcheck // it lasts as long as the consumer
 func (c *Consumer) accept(slot string, offer sdk.KV) assignment {
@@ -124,9 +125,12 @@ func (c *Consumer) accept(slot string, offer sdk.KV) assignment {
 	}
 	key := c.q.key(held, c.marker, "/", name, handed, base(offer.Key))
 	t := sdk.Txn{
-		If:   []sdk.Cmp{sdk.CmpMod(offer.Key, "=", offer.ModRevision), sdk.CmpCreate(c.q.key(marks, c.marker), "=", c.rev)},
+		If: []sdk.Cmp{
+			sdk.CmpMod(offer.Key, "=", offer.ModRevision), sdk.CmpCreate(c.q.key(marks, c.marker), "=", c.rev),
+			c.q.notPaused(),
+		},
 		Then: []sdk.Op{sdk.OpPut(key, offer.Value), sdk.OpDelete(offer.Key)},
-		Else: []sdk.Op{sdk.OpGet(key)},
+		Else: []sdk.Op{sdk.OpGet(key), c.q.readPause()},
 	}
 	// Finish renaming the item's key even if the consumer is closed meanwhile, so that Close finds
 	// the item under its final key.
@@ -142,6 +146,9 @@ func (c *Consumer) accept(slot string, offer sdk.KV) assignment {
 	}
 	if claim, ok := r.Results[0].Get.First(); ok { // an earlier try succeeded
 		return assignment{claim: claim}
+	}
+	if c.notePause(r.Results[1].Get) {
+		c.releaseClaim(offer)
 	}
 	return assignment{err: errRetry}
 }

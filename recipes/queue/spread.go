@@ -9,13 +9,14 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/client/hold"
+	"github.com/musterhq/muster/internal/client/queueitem"
 )
 
 // An item that kills its worker ends the claims of all items in that process. If they returned
 // together, they would share a worker again, and all become dead letters. This file separates them.
 
 // sessionEnded is the reason of an attempt whose session was lost.
-const sessionEnded = "its consumer's session ended"
+const sessionEnded = queueitem.SessionEnded
 
 // lossesSuffix ends a stored reason that includes the number of losses. It is part of the stored
 // format.

@@ -22,6 +22,8 @@ type Stats struct {
 	// Oldest is the age of the oldest ready item. It is affected by clock skew between the producer
 	// and the caller.
 	Oldest time.Duration
+	// Pause is nil unless the queue is paused.
+	Pause *Pause
 }
 
 // Stats counts the items and consumers. It needs only the permission to read.
@@ -35,7 +37,7 @@ func (q *Queue) Stats(ctx context.Context) (Stats, error) {
 }
 
 func (q *Queue) stats(ctx context.Context) (Stats, error) {
-	counts := []sdk.Op{count(q.key(ready)), count(q.key(dead)), count(q.key(marks, working))}
+	counts := []sdk.Op{count(q.key(ready)), count(q.key(dead)), count(q.key(marks, working)), sdk.OpGet(q.key(paused))}
 	r, err := q.client.Txn(ctx, sdk.Txn{Then: append(counts, q.censusOps(0)...)})
 	if err != nil {
 		return Stats{}, err
@@ -44,7 +46,7 @@ func (q *Queue) stats(ctx context.Context) (Stats, error) {
 	n := censusOf(r)
 	s := Stats{
 		Ready: r.Results[0].Get.Count, Dead: r.Results[1].Get.Count, Consumers: r.Results[2].Get.Count,
-		Working: n.claimed, Delayed: n.delayed,
+		Working: n.claimed, Delayed: n.delayed, Pause: pauseOf(*r.Results[3].Get),
 	}
 	err = q.eachOrphan(ctx, r.Header.Revision, n, func(m move) {
 		if strings.HasPrefix(m.from.Key, q.key(held, working)) {

@@ -89,8 +89,9 @@ func (c *Consumer) beginWait(ctx context.Context, first bool) (w wait, err error
 		return w, nil
 	}
 	t := sdk.Txn{
-		If:   []sdk.Cmp{sdk.CmpCreate(c.q.key(marks, c.marker), "=", c.rev)},
+		If:   []sdk.Cmp{sdk.CmpCreate(c.q.key(marks, c.marker), "=", c.rev), c.q.notPaused()},
 		Then: []sdk.Op{sdk.OpPut(c.q.key(waiting, c.marker, "/", w.slot), nil, sdk.WithLease(w.presence.Lease()))},
+		Else: []sdk.Op{c.q.readPause()},
 	}
 	if look {
 		t.Then = append(t.Then, sdk.OpGet(c.q.key(ready), sdk.WithPrefix(), sdk.WithKeysOnly(), sdk.WithLimit(1)), count(c.q.key(waiting)))
@@ -99,6 +100,8 @@ func (c *Consumer) beginWait(ctx context.Context, first bool) (w wait, err error
 	switch {
 	case errors.Is(err, sdk.ErrLeaseNotFound):
 		w.presence.Heed(err)
+		err = errRetry
+	case err == nil && !r.Succeeded && c.notePause(r.Results[0].Get):
 		err = errRetry
 	case err == nil && !r.Succeeded:
 		err = c.markerError(ctx)

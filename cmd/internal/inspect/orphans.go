@@ -2,11 +2,11 @@ package inspect
 
 import (
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/client/queueitem"
 )
 
 // countOrphans corrects a queue's counts for orphaned items. An orphan is a claimed or delayed item
@@ -51,11 +51,14 @@ func (r *reader) countOrphans(e *queueEntry) (readySince int64) {
 	return readySince
 }
 
-// countDelayWrites returns how often the markers of a queue's delays have been written. Each write
-// adds at least one item, which stays while the marker exists.
+// countDelayWrites returns how often the markers of a queue's delays have been written, less the
+// items that were withdrawn from them. At least that many items are not due.
 func (r *reader) countDelayWrites(queue string) (n int64) {
 	for mark := range r.at.Live(prefix(queue + "/marks/time/")) {
 		n += mark.Version()
+	}
+	for counter := range r.at.Live(prefix(queue + "/" + queueitem.Withdrawn)) {
+		n -= counter.Version()
 	}
 	return n
 }
@@ -93,9 +96,8 @@ func (r *reader) orphanSpans(queue, kind string) (spans []interval.Range) {
 // was only offered to the consumer has not used an attempt.
 func isLastAttempt(key string, claim mvcc.Record) bool {
 	mark, item, _ := strings.Cut(strings.TrimPrefix(key, "work/"), "/")
-	_, tag, _ := strings.Cut(mark, "-max")
-	limit, err := strconv.Atoi(tag)
-	if err != nil || limit <= 0 || strings.HasPrefix(item, offerPrefix) {
+	limit := queueitem.LimitOf(mark)
+	if limit <= 0 || strings.HasPrefix(item, offerPrefix) {
 		return false
 	}
 	return attemptsOf(claim) >= limit

@@ -139,7 +139,7 @@ func (k *protector) classify(c *Change, use usage) {
 		c.kind, k.sequences[c.Key] = sequence, c
 	case overrideKey.match(c.Key) && c.lease != 0:
 		c.onlyIfMissing(override)
-	case programRecord.match(c.Key), c.lease != 0,
+	case programRecord.match(c.Key), c.lease != 0, strings.HasSuffix(c.Key, "/"+keyspace.QueuePause),
 		barrierState.Match(value) && (c.Action != Update || barrierState.Match(c.Old)),
 		roundState.Match(value) && use != unused,
 		isNumber && use != unused && c.Action == Delete: // a semaphore's limit is otherwise a setting

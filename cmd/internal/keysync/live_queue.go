@@ -21,7 +21,8 @@ var (
 	itemKey = lazyregexp.New(
 		`(?s)^(.*/)(items|ready|dead|held/work/[^/]+|held/time/([0-9a-f]+))/(?:[^/]*\+)?` + itemIDPattern + `$`)
 
-	consumerKey = lazyregexp.New(`/(marks/time/[0-9a-f]+|keepers/[0-9a-f]+-[0-9a-f]{16}|` +
+	consumerKey = lazyregexp.New(`/(marks/time/[0-9a-f]+|marks/withdrawn/time/[0-9a-f]+/count|` +
+		`keepers/[0-9a-f]+-[0-9a-f]{16}|` +
 		`(marks|present|waiting)/work/[0-9a-f]+-[0-9a-f]{16}(-max-?\d+)?(/\??\d+)?)$`)
 )
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -18,6 +19,7 @@ type batch struct {
 	calls  []*call
 	txn    sdk.Txn
 	count  bool // whether the transaction also counts the ready items and the waiter keys
+	waits  bool // whether it serves a Wait request
 }
 
 // item adds a Put request to the batch. It adds the part that all Put requests have in common: a
@@ -30,8 +32,12 @@ func (b *batch) item(put *call) {
 }
 
 // consumer adds a Wait request to the batch. It adds the part that all Wait requests have in
-// common: the conditions on the consumer's lease marker key.
+// common: the conditions on the consumer's lease marker key, and that the queue is not paused.
 func (b *batch) consumer(wait *call) {
+	if !b.waits {
+		b.waits = true
+		b.txn.If = append(b.txn.If, sdk.CmpCreate(b.prefix+keyspace.QueuePause, "=", 0))
+	}
 	b.calls = append(b.calls, wait)
 	marker := b.prefix + "marks/" + wait.Owner
 	b.txn.If = append(b.txn.If, sdk.CmpCreate(marker, "=", wait.Rev), sdk.CmpMod(marker, "<", wait.Seen+1))

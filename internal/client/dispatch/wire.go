@@ -31,7 +31,7 @@ const (
 	//
 	// It has two conditions on the lease marker key that Request.Owner names. The key's create
 	// revision must be Request.Rev, and the key must not have been written after revision
-	// Request.Seen.
+	// Request.Seen. The queue must also not be paused.
 	Wait
 )
 

@@ -202,6 +202,7 @@ var statuses = []httpstatus.Rule{
 	{Err: waitqueue.ErrGone, Status: http.StatusNotFound},
 	{Err: waitqueue.ErrUnrelated, Status: http.StatusConflict},
 	{Err: topic.ErrAhead, Status: http.StatusConflict},
+	{Err: topic.ErrPosition, Status: http.StatusConflict},
 	{Err: semaphore.ErrLimit, Status: http.StatusBadRequest},
 	{Err: queue.ErrFull, Status: http.StatusTooManyRequests},
 }

@@ -83,6 +83,18 @@ var (
 			"It cannot be used with from. The header Last-Event-ID overrides it.",
 	}
 	handled = &param{name: "id", doc: "The id of the last message or gap event that was handled.", required: true}
+
+	failedEvent   = &param{name: "id", doc: "The id of the event whose handling has failed.", required: true}
+	failedGap     = &param{name: "gap", doc: "Whether that event is a gap.", kind: boolean}
+	failureReason = &param{name: "reason", doc: "The error, in at most 1,024 bytes.", required: true}
+
+	skipSeq = &param{
+		name: "seq", kind: number, maximum: 1 << 53, required: true,
+		doc: "The cursor's next message, or the one whose failure is recorded; 0 selects the latter. " +
+			"Nothing changes if the cursor has passed it.",
+	}
+	seekTo   = &param{name: "to", doc: "The number of the cursor's next message, or end.", required: true}
+	trimKeep = &param{name: "keep", doc: "How many messages to keep.", kind: number, maximum: 1 << 50, required: true}
 )
 
 func routes() []route {
@@ -152,7 +164,27 @@ func routes() []route {
 		},
 		{
 			method: put, path: topics + "/cursors/{cursor}", id: "saveCursor", summary: "Save a subscriber's position",
-			query: []*param{handled}, empty: done, serve: (*call).saveCursor,
+			query: []*param{handled}, response: ignoredSave{}, empty: done, serve: (*call).saveCursor,
+		},
+		{
+			method: post, path: topics + "/cursors/{cursor}/failure", id: "reportFailure",
+			summary: "Record that a subscriber has failed to handle a message",
+			query:   []*param{failedEvent, failureReason, failedGap}, empty: done, serve: (*call).reportFailure,
+		},
+		{
+			method: post, path: topics + "/cursors/{cursor}/skip", id: "skipMessage",
+			summary: "Move a cursor past the message that blocks it",
+			query:   []*param{skipSeq}, response: cursorMove{}, serve: (*call).skipMessage,
+		},
+		{
+			method: post, path: topics + "/cursors/{cursor}/seek", id: "seekCursor",
+			summary: "Move a cursor to a message, or to the end",
+			query:   []*param{seekTo}, response: cursorMove{}, serve: (*call).seekCursor,
+		},
+		{
+			method: post, path: topics + "/trim", id: "trimTopic",
+			summary: "Delete the oldest messages, and move the cursors that are behind them",
+			query:   []*param{trimKeep}, response: trimResult{}, serve: (*call).trim,
 		},
 	}
 }

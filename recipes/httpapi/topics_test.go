@@ -162,3 +162,36 @@ func TestASubscriberNeedsToWriteOnlyItsCursor(t *testing.T) {
 	alice.want(403, "GET topics/t?cursor=other")
 	alice.want(403, "POST topics/t b")
 }
+
+func TestAStreamFollowsItsCursor(t *testing.T) {
+	r := newRig(t)
+	const cursor = "topics/t/cursors/c"
+	s := r.subscribe("topics/t?cursor=c")
+	r.want(404, "POST "+cursor+"/seek?to=1")
+	r.want(200, "POST topics/t a")
+	r.want(200, "POST topics/t b")
+	first, second := s.next("message").eventID, s.next("message").eventID
+	r.want(204, "POST "+cursor+"/failure?reason=bad&id="+first)
+	r.want(200, "POST "+cursor+"/skip?seq=0")
+	r.want(204, "PUT "+cursor+"?id="+second)
+
+	r.want(200, "POST "+cursor+"/seek?to=1")
+	again := s.next("message")
+	equal(t, "after the seek", again.Value, "a")
+	r.want(200, "PUT "+cursor+"?id="+second)
+	equal(t, "after an earlier delivery's save", r.subscribe("topics/t?cursor=c").next("message").Value, "a")
+	equal(t, "after resuming", r.resume("topics/t?cursor=c", second).next("message").Value, "a")
+	r.want(204, "PUT "+cursor+"?id="+again.eventID)
+
+	r.want(200, "POST topics/t/trim?keep=0")
+	equal(t, "missed after resuming", r.resume("topics/t?cursor=c", again.eventID).next("gap").Missed, 1)
+	gap := r.subscribe("topics/t?cursor=c").next("gap")
+	r.want(204, "PUT "+cursor+"?id="+gap.eventID)
+
+	for request, status := range map[string]int{
+		"c/seek?to=0": 400, "c/seek?to=start": 400, "c/skip": 400, "c/failure?id=1-1": 400,
+		"c/seek?to=9": 409, "c/skip?seq=3": 409, "d/skip?seq=1": 404, "c/seek?to=end": 200,
+	} {
+		r.want(status, "POST topics/t/cursors/"+request)
+	}
+}

@@ -14,8 +14,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/client/hold"
-	"github.com/musterhq/muster/recipes/internal/outcome"
-	"github.com/musterhq/muster/recipes/internal/topiccursor"
+	"github.com/musterhq/muster/internal/protocol/cursorvalue"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -65,11 +64,13 @@ func WithErrorHandler(report func(error)) ConsumeOption {
 // handler must therefore be idempotent. A clean stop repeats none.
 //
 // If the handler returns an error or panics, it gets the same message again after the delay set by
-// [WithRetryDelay], and later messages wait. To skip a message, return nil, or move the cursor past
-// it from another program; Consume reads the cursor before each retry. That skips only failing
-// messages, so the handler still gets each later message or gap once.
+// [WithRetryDelay], and later messages wait. Each failure is recorded as by [Topic.ReportFailure].
+// To skip a message, return nil, or call [Topic.Skip] from any program. Consume follows a move at
+// once, also while it waits to retry. It also gives up a failing message that another subscriber of
+// the cursor has saved, but still passes each later one to the handler.
 //
-// The handler's context has the values of ctx, and ends when the turn is lost. A handler that
+// The handler's context has the values of ctx. It ends when the cursor is moved from the handler's
+// message by [Topic.Skip] or [Topic.Seek], and when the turn is lost. A handler that
 // ignores it can overlap with the next caller's.
 //
 // Consume waits through outages and a full store. When ctx ends, it waits for the running handler,
@@ -196,26 +197,28 @@ func (c *consumer) runTurn(ctx context.Context, turn *waitqueue.Held) error {
 
 // receive passes messages to the handler until ctx ends or the subscription fails.
 func (c *consumer) receive(ctx, handling context.Context, s *saver) error {
-	// A restore ends the turn, so no subscription lives to report it.
-	if c.isForeign(c.history) {
-		gap := Message{Seq: s.start.Seq, Revision: s.start.Revision, Missed: -1, History: c.client.History()}
-		if err := c.process(ctx, handling, gap); err != nil {
-			return err
-		}
-		c.history = gap.History
-	}
+	r := &receiver{saver: s, sub: &subscription{Topic: c.Topic}, handling: handling}
 
-	for m, err := range c.Subscribe(ctx, FromCursor(c.name)) {
+	// A restore ends the turn, so no subscription lives to report it.
+	r.sub.isRestored = c.isForeign(c.history)
+	for m, err := range r.sub.messages(ctx, FromCursor(c.name)) {
 		if err != nil {
 			return err
 		}
 		if !s.reserve(ctx) {
 			break
 		}
-		if err := c.process(ctx, handling, m); err != nil {
+		switch err := r.process(ctx, m); {
+		case errors.Is(err, errMoved):
+			r.sub.takeBack(m)
+			s.release()
+		case err != nil:
 			return err
+		case m.Revision == 0: // the gap of a restore, if there is no cursor
+			s.release()
+		default:
+			s.record(m)
 		}
-		s.record(m)
 		if m.Missed < 0 || c.history == "" {
 			c.history = m.History
 		}
@@ -223,33 +226,86 @@ func (c *consumer) receive(ctx, handling context.Context, s *saver) error {
 	return context.Cause(ctx)
 }
 
-// process calls the handler until it succeeds, or until another program has moved the cursor past
-// m.
-func (c *consumer) process(ctx, handling context.Context, m Message) error {
-	for attempt := 1; handling.Err() == nil && ctx.Err() == nil; attempt++ {
-		err := c.call(handling, m)
+// A receiver calls the handler for the messages of one subscription.
+type receiver struct {
+	*saver
+	sub      *subscription
+	handling context.Context
+
+	// The handler's context derives from handling, and is replaced after a move has ended it.
+	current context.Context
+	cancel  context.CancelCauseFunc
+}
+
+// passedBy returns the mark of a move that has passed m since its delivery, if there is one.
+func (r *receiver) passedBy(m Message) (cursorvalue.Mark, bool) {
+	mark := r.sub.follower.latest.Load().Mark
+	return mark, mark != r.sub.mark && mark.Passes(m.delivery())
+}
+
+// process calls the handler until it succeeds, or until another subscriber has saved m. It returns
+// errMoved if a move passes m first.
+func (r *receiver) process(ctx context.Context, m Message) error {
+	for attempt := 1; r.handling.Err() == nil && ctx.Err() == nil; attempt++ {
+		if _, ok := r.passedBy(m); ok {
+			return errMoved
+		}
+		err := r.attempt(m)
 		if err == nil {
 			return nil
 		}
+		if errors.Is(context.Cause(r.current), errMoved) {
+			return errMoved
+		}
+
 		kind := "message"
 		if m.Missed != 0 {
 			kind = "gap up to message"
 		}
-		c.report(fmt.Errorf("topic %s: %s %d, attempt %d: %w", c, kind, m.Seq, attempt, err))
-		if !retry.Sleep(ctx, c.retryDelay(attempt)) {
-			break
+		r.report(fmt.Errorf("topic %s: %s %d, attempt %d: %w", r.consumer, kind, m.Seq, attempt, err))
+		if ctx.Err() == nil { // a stop is no failure of the message
+			_ = r.ReportFailure(ctx, r.name, m, err) // the consumer works without the record
+		}
+		if !r.awaitRetry(ctx, m, r.retryDelay(attempt)) {
+			continue
 		}
 
-		r, err := outcome.Get(ctx, c.client, c.cursor(c.name))
-		if err != nil {
-			return c.describe(err)
+		_, v, at, err := r.readCursor(ctx, r.name)
+		if at == 0 {
+			return r.describe(err)
 		}
-		kv, _ := r.First()
-		if p, err := topiccursor.Parse(kv.Value); err == nil && m.Missed >= 0 && p.Covers(m.position()) {
+		if m.Missed >= 0 && v.Missed == 0 && v.Covers(m.delivery().Position) {
 			return nil
 		}
 	}
-	return cmp.Or(context.Cause(ctx), context.Cause(handling))
+	return cmp.Or(context.Cause(ctx), context.Cause(r.handling))
+}
+
+// attempt calls the handler once. A trim lets it finish, because nobody has rejected its message.
+func (r *receiver) attempt(m Message) error {
+	if r.current == nil || r.current.Err() != nil {
+		r.current, r.cancel = context.WithCancelCause(r.handling)
+	}
+	r.sub.follower.listen(func() {
+		if mark, ok := r.passedBy(m); ok && (mark.Replaces(m.Epoch) || m.Seq > mark.Trimmed) {
+			r.cancel(errMoved)
+		}
+	})
+	defer r.sub.follower.unlisten()
+	return r.call(r.current, m)
+}
+
+// awaitRetry waits for d. It returns false if ctx ends or a move passes m first.
+func (r *receiver) awaitRetry(ctx context.Context, m Message, d time.Duration) bool {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	r.sub.follower.listen(func() {
+		if _, ok := r.passedBy(m); ok {
+			cancel()
+		}
+	})
+	defer r.sub.follower.unlisten()
+	return retry.Sleep(ctx, d)
 }
 
 // call runs the handler and converts a panic into an error.

@@ -1,11 +1,14 @@
 package topic
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/protocol/cursorvalue"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/topiccursor"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
@@ -17,6 +20,9 @@ const lastSaveTime = 3 * time.Second
 
 // Save stores m as the position of the named cursor, for [FromCursor]. It does not coordinate
 // several subscribers of one cursor; [Topic.Consume] does.
+//
+// Save does not undo a move. It does nothing if m was delivered before a [Topic.Seek], or precedes
+// the position to which the cursor was last moved.
 //
 // Save waits through an outage until ctx ends. If ctx can never end, as with [context.Background],
 // Save fails when no member has accepted the write within the client's timeout.
@@ -71,43 +77,101 @@ type saving struct {
 	key     string
 	message Message
 	tried   bool
-	written bool // an attempt has written the cursor, or may have
+	written []byte // the value that an attempt has written, or may have
 }
 
 func (s *saving) attempt(ctx context.Context) error {
-	if s.tried {
-		// The outage may have ended with a restore, which any response reveals.
-		if _, err := s.client.Get(ctx, s.key, sdk.WithCountOnly()); sdk.IsTransient(err) {
-			return err
-		}
-	}
+	// A retry reads, because the outage may have ended with a restore, which any response reveals.
+	current := s.saved.get(s.key)
+	isGuess := current != nil && !s.tried
 	s.tried = true
-
-	value := s.message.position().Encode()
-	if !s.isForeign(s.message.History) {
-		_, err := s.client.Put(ctx, s.key, value)
-		s.written = s.written || err == nil || errors.Is(err, sdk.ErrUnknownOutcome)
-		if err != nil {
-			return err
-		}
+	if err := s.write(ctx, current, isGuess); err != nil {
+		return err
 	}
-	if !s.written || !s.isForeign(s.message.History) {
+	if s.written == nil || !s.isForeign(s.message.History) {
 		return nil
 	}
 
 	// If the write has reached the restored store, delete the cursor, so that the next subscription
 	// starts with the oldest message and misses nothing.
 	_, err := s.client.Txn(ctx, sdk.Txn{
-		If:   []sdk.Cmp{sdk.CmpValue(s.key, "=", value)},
+		If:   []sdk.Cmp{sdk.CmpValue(s.key, "=", s.written)},
 		Then: []sdk.Op{sdk.OpDelete(s.key)},
 	})
 	return err
 }
 
+// write replaces the cursor's value. Unless it has a guess of that value, it reads it first.
+func (s *saving) write(ctx context.Context, current []byte, isGuess bool) error {
+	exists := isGuess
+	if !isGuess {
+		r, err := s.client.Get(ctx, s.key)
+		if err != nil {
+			return err
+		}
+		kv, ok := r.First()
+		current, exists = kv.Value, ok
+	}
+
+	for !s.isForeign(s.message.History) {
+		v, _ := cursorvalue.Parse(current) // an invalid value is replaced
+		next := v.Save(s.message.delivery()).Encode()
+		if bytes.Equal(next, current) {
+			if isGuess {
+				return s.write(ctx, nil, false)
+			}
+			return nil
+		}
+
+		unchanged := sdk.CmpCreate(s.key, "=", 0)
+		if exists {
+			unchanged = sdk.CmpValue(s.key, "=", current)
+		}
+		r, err := s.client.Txn(ctx, sdk.Txn{
+			If:   []sdk.Cmp{unchanged},
+			Then: []sdk.Op{sdk.OpPut(s.key, next)},
+			Else: []sdk.Op{sdk.OpGet(s.key)},
+		})
+		if r.Succeeded || errors.Is(err, sdk.ErrUnknownOutcome) {
+			s.written = next
+			s.saved.set(s.key, next)
+		}
+		if err != nil || r.Succeeded {
+			return err
+		}
+		kv, ok := r.Results[0].Get.First()
+		current, exists, isGuess = kv.Value, ok, false
+	}
+	return nil
+}
+
+// savedValues remembers what Save last wrote to each cursor, so that the next call needs no read.
+type savedValues struct {
+	mu    sync.Mutex
+	byKey map[string][]byte
+}
+
+func (s *savedValues) get(key string) []byte {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.byKey[key]
+}
+
+func (s *savedValues) set(key string, value []byte) {
+	const maxCursors = 1024
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.byKey == nil || len(s.byKey) > maxCursors {
+		s.byKey = map[string][]byte{}
+	}
+	s.byKey[key] = value
+}
+
 func (t *Topic) cursor(name string) string { return topiccursor.Key(t.prefix, name) }
 
-func (m Message) position() topiccursor.Position {
-	return topiccursor.Position{Seq: m.Seq, Revision: m.Revision}
+func (m Message) delivery() cursorvalue.Delivery {
+	position := cursorvalue.Position{Seq: m.Seq, Revision: m.Revision}
+	return cursorvalue.Delivery{Position: position, Epoch: m.Epoch, IsGap: m.Missed != 0}
 }
 
 // stopReason returns nil until ctx has ended, and then an error that matches both its error and its

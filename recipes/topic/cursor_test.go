@@ -71,7 +71,7 @@ func TestSaveInAnOutage(t *testing.T) {
 				time.AfterFunc(c.cancelAt, cancel)
 			}
 
-			r.outage("Put", c.outage)
+			r.outage("put t/cursors/c", c.outage)
 			began := time.Now()
 			r.is(r.mine.Save(ctx, "c", m), c.err)
 			if took := time.Since(began); took < c.atLeast || took >= c.below {
@@ -100,16 +100,16 @@ func TestSaveAfterItsContextHasEnded(t *testing.T) {
 	run(t, "makes one attempt", func(r *rig) {
 		ctx, cancel := context.WithCancel(r.Context())
 		cancel()
-		r.At("Put", recipetest.LoseRequest)
+		r.At("put t/cursors/c", recipetest.LoseRequest)
 		r.is(r.mine.Save(ctx, "c", r.publish("a")), sdk.ErrUnknownOutcome)
-		r.equal(r.Count("Put"), 1)
+		r.equal(r.Count("put t/cursors/c"), 1)
 	})
 	run(t, "makes none if the deadline has passed since", func(r *rig) {
 		ctx, cancel := context.WithTimeout(r.Context(), time.Second)
 		cancel()
 		pass(time.Second)
 		r.is(r.mine.Save(ctx, "c", r.publish("a")), context.Canceled)
-		r.equal(r.Count("Put"), 0)
+		r.equal(r.Count("put t/cursors/c"), 0)
 	})
 }
 

@@ -22,6 +22,7 @@
 //		if m.Missed != 0 {
 //			// Messages up to m.Seq were trimmed before delivery. Reload the state.
 //		} else if err := handle(ctx, m.Value); err != nil {
+//			_ = t.ReportFailure(ctx, "billing", m, err) // for `muster ctl doctor`
 //			return err
 //		}
 //		if err := t.Save(ctx, "billing", m); err != nil { // the next run resumes here
@@ -32,26 +33,37 @@
 // # Guarantees
 //
 // All subscribers see the same messages in the same order, numbered consecutively. A subscription
-// delivers each message at most once. One that starts at a cursor repeats the messages that were
+// delivers each message at most once, unless its cursor is moved back.
+// One that starts at a cursor repeats the messages that were
 // handled after the cursor was last saved. If a message can no longer be delivered, the
 // subscription yields a gap in its place. A cursor exists from its first subscription, and has
 // missed nothing that was trimmed before then.
+//
+// # Moving a cursor
+//
+// [Topic.Skip] moves a cursor past the message that blocks it, and [Topic.Seek] to any message or to
+// the end. [Topic.Trim] moves the cursors that are behind it. A running subscription follows a move
+// before it yields its next message. The move is marked in the cursor's value, so no save of an
+// earlier delivery undoes it. Clients of release 0.9.0 read that value, but see a move only when they
+// start, and their saves overwrite it.
 //
 // # Retention
 //
 // Each message is a key, so compaction loses no messages. Publishers enforce [WithMaxCount] and
 // [WithMaxBytes] in the write that publishes. The server enforces [WithMaxAge] through leases
 // that are never renewed. Without a limit, all messages stay in the store's memory until
-// [Topic.Trim] deletes them. A subscriber that is behind can still get a trimmed message until the
-// store's next compaction.
+// [Topic.Trim] deletes them. A subscriber that is behind can still get a message that a limit has
+// trimmed, until the store's next compaction.
 //
 // Publishers may have different limits. Those on count and size apply to the whole topic, but never
 // trim the publication that carries them. An age applies only to that publication's messages.
 //
 // # Cost
 //
-// A subscriber needs one watch. It reads keys only if it starts with the oldest message or falls
-// behind a compaction. A publication has up to 100 messages and takes one write, in which the store
+// A subscriber needs one watch, and another for its cursor. It reads messages as keys only if it
+// starts with the oldest one, follows a seek, or falls behind a compaction.
+//
+// A publication has up to 100 messages and takes one write, in which the store
 // numbers and trims. Publishers therefore do not conflict, whatever their users and limits.
 //
 // The Publish calls that arrive while a Topic is writing share its next write. Each still succeeds

@@ -9,8 +9,8 @@ import (
 
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/protocol/cursorvalue"
 	"github.com/musterhq/muster/recipes/internal/outcome"
-	"github.com/musterhq/muster/recipes/internal/topiccursor"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -29,23 +29,41 @@ type saver struct {
 	slots   chan struct{} // has an element for each message that is being handled or is unsaved
 	handled chan Message  // without their values
 
-	start  topiccursor.Position // the cursor at the beginning of the turn
-	mod    int64                // the cursor's mod revision as last seen; 0 if it does not exist
-	others topiccursor.Position // its position, if another program has written it during this turn
+	value    cursorvalue.Value // the cursor as last seen
+	mod      int64             // its mod revision; 0 if it does not exist
+	isOthers bool              // another program has written that position during this turn
 }
 
 func newSaver(ctx context.Context, c *consumer, turn *waitqueue.Held) (*saver, error) {
-	r, err := outcome.Get(ctx, c.client, c.cursor(c.name))
-	kv, _ := r.First()
-	start, _ := topiccursor.Parse(kv.Value) // the subscription reports an invalid value
-	return &saver{
-		consumer: c, turn: turn, start: start, mod: kv.ModRevision,
+	s := &saver{
+		consumer: c, turn: turn,
 		slots: make(chan struct{}, maxUnsaved), handled: make(chan Message, maxUnsaved),
-	}, err
+	}
+	err := s.refresh(ctx)
+	s.isOthers = false
+	return s, err
+}
+
+func (s *saver) refresh(ctx context.Context) error {
+	r, err := outcome.Get(ctx, s.client, s.cursor(s.name))
+	if err == nil {
+		kv, _ := r.First()
+		s.observe(kv)
+	}
+	return err
+}
+
+func (s *saver) observe(kv sdk.KV) {
+	v, _ := cursorvalue.Parse(kv.Value) // the subscription reports an invalid value
+	s.isOthers = s.isOthers || v.Position != s.value.Position
+	s.value, s.mod = v, kv.ModRevision
 }
 
 // reserve waits until another message may be handled. It returns false if ctx ends first.
 func (s *saver) reserve(ctx context.Context) bool { return chanutil.Acquire(ctx, s.slots) }
+
+// release ends a reservation for a message that will not be saved.
+func (s *saver) release() { <-s.slots }
 
 // record schedules the saving of a message for which reserve was called. It does not block.
 func (s *saver) record(m Message) {
@@ -112,20 +130,35 @@ func (s *saver) save(ctx context.Context, m Message) error {
 
 func (s *saver) write(ctx context.Context, m Message, also ...sdk.Op) error {
 	key := s.cursor(s.name)
-	for !s.others.Covers(m.position()) {
+	for isCurrent := false; ; isCurrent = true {
 		if s.isForeign(m.History) {
 			return errNewHistory
 		}
+		next := s.value.Save(m.delivery())
+		if s.isOthers && s.value.Covers(next.Position) {
+			next.Position = s.value.Position
+		}
+		if next == s.value && isCurrent {
+			return nil
+		}
+		if next == s.value { // the cursor may have been moved since it was last seen
+			if err := s.refresh(ctx); err != nil {
+				return err
+			}
+			continue
+		}
+
 		r, _, err := outcome.WaitTxn(ctx, s.client, sdk.Txn{
 			If:   append(s.turn.Guard(), sdk.CmpMod(key, "=", s.mod)),
-			Then: append([]sdk.Op{sdk.OpPut(key, m.position().Encode())}, also...),
+			Then: append([]sdk.Op{sdk.OpPut(key, next.Encode())}, also...),
 			Else: []sdk.Op{sdk.OpGet(key)},
 		})
 		if err != nil {
 			return err
 		}
 		if r.Succeeded {
-			s.mod, s.others = r.Header.Revision, topiccursor.Position{}
+			s.isOthers = s.isOthers && next.Position == s.value.Position
+			s.value, s.mod = next, r.Header.Revision
 			return s.revertIfRestored(ctx, m)
 		}
 
@@ -133,12 +166,8 @@ func (s *saver) write(ctx context.Context, m Message, also ...sdk.Op) error {
 		if kv.ModRevision == s.mod {
 			return cmp.Or(s.turn.Verify(ctx), turnErrors.Lost) // Verify ends the handler's context
 		}
-		s.mod = kv.ModRevision
-		if s.others, err = topiccursor.Parse(kv.Value); err != nil {
-			s.others = topiccursor.Position{}
-		}
+		s.observe(kv)
 	}
-	return nil
 }
 
 // revertIfRestored deletes the cursor if the response to its write has revealed a restore, as Save

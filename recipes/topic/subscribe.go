@@ -1,15 +1,16 @@
 package topic
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"iter"
 
 	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/protocol/cursorvalue"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/topiccursor"
-	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -23,6 +24,8 @@ type Start struct {
 	cursor  string
 	unnamed bool   // FromCursor got an empty name
 	history string // history ID that rev belongs to; "" if unknown
+	resumes bool   // the position is that of rev and seq, although there is a cursor
+	epoch   int64  // of the message at that position
 }
 
 // FromNow starts with the first message that is published after the loop begins.
@@ -45,12 +48,23 @@ func FromMessage(m Message) Start { return Start{rev: m.Revision, seq: m.Seq, hi
 // cursor has a lag from then on, and a later subscription is told of the messages that it missed.
 // If a permission, a quota or a full store refuses the write, the subscription starts with the
 // oldest message all the same.
+//
+// The subscription follows the cursor's moves, so its sequence numbers can jump or go back. A save
+// by another subscriber is not a move.
 func FromCursor(name string) Start { return Start{cursor: name, unnamed: name == ""} }
+
+// FromCursorAfter resumes a subscription of the named cursor after m, like [FromMessage]. It follows
+// the cursor's moves, including those since m was delivered.
+func FromCursorAfter(name string, m Message) Start {
+	from := FromMessage(m)
+	from.cursor, from.unnamed, from.resumes, from.epoch = name, name == "", true, m.Epoch
+	return from
+}
 
 // subscription is the state of one Subscribe loop.
 //
 // Invariant: every message up to seq, and every message published before revision next, has been
-// yielded or reported in a gap.
+// yielded, reported in a gap, or passed by a move.
 type subscription struct {
 	*Topic
 	emit    func(Message) error // yields a message or a gap, unless the subscription has ended
@@ -62,6 +76,11 @@ type subscription struct {
 	// restored from a backup since then. It is cleared when the subscription first yields a message
 	// or a notice of missed messages.
 	unproven bool
+
+	follower   *follower        // nil without a cursor
+	mark       cursorvalue.Mark // of the last move that was applied
+	epoch      int64            // see Message.Epoch
+	isRestored bool             // the subscription begins with a gap of unknown size
 }
 
 // errStopped means that the caller has exited its loop over the subscription.
@@ -73,11 +92,28 @@ var errStopped = errors.New("left")
 // Once ctx has ended, Subscribe yields no further message, even if it has already received some.
 func (t *Topic) Subscribe(ctx context.Context, from Start) iter.Seq2[Message, error] {
 	return func(yield func(Message, error) bool) {
-		s := &subscription{Topic: t, seq: -1, history: from.history}
+		s := &subscription{Topic: t}
+		s.messages(ctx, from)(yield)
+	}
+}
+
+// messages implements Subscribe, for one loop.
+func (s *subscription) messages(ctx context.Context, from Start) iter.Seq2[Message, error] {
+	return func(yield func(Message, error) bool) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer func() {
+			cancel()
+			if s.follower != nil {
+				s.follower.running.Wait()
+			}
+		}()
+
+		s.seq, s.history = -1, from.history
 		s.emit = func(m Message) error {
 			if err := stopReason(ctx); err != nil {
 				return err
 			}
+			m.Epoch = s.epoch
 			if !yield(m, nil) {
 				return errStopped
 			}
@@ -87,16 +123,18 @@ func (t *Topic) Subscribe(ctx context.Context, from Start) iter.Seq2[Message, er
 		for !errors.Is(err, errStopped) {
 			switch {
 			case err == nil:
-				err = s.watch(ctx)
+				err = s.untilMoved(ctx, s.watch)
 			case ctx.Err() != nil: // the cause may be any error, also one of those below
-				yield(Message{}, t.describe(wrap(err, ctx.Err())))
+				yield(Message{}, s.describe(wrap(err, ctx.Err())))
 				return
+			case errors.Is(err, errMoved):
+				err = s.applyMove(ctx)
 			case errors.Is(err, errNewHistory):
 				err = s.rejoin(ctx)
 			case errors.Is(err, sdk.ErrCompacted):
 				err = s.read(ctx, false)
 			default:
-				yield(Message{}, t.describe(err))
+				yield(Message{}, s.describe(err))
 				return
 			}
 		}
@@ -107,7 +145,7 @@ func (s *subscription) start(ctx context.Context, from Start) error {
 	if from.unnamed {
 		return fmt.Errorf("%w: FromCursor requires a cursor's name", sdk.ErrInvalid)
 	}
-	if from.cursor != "" {
+	if from.cursor != "" && !from.resumes {
 		return s.startAtCursor(ctx, from.cursor)
 	}
 	if from.oldest {
@@ -119,39 +157,55 @@ func (s *subscription) start(ctx context.Context, from Start) error {
 	} else if from.rev > 0 {
 		s.next = from.rev + 1
 	}
+	if !from.resumes {
+		return nil
+	}
+
+	_, v, rev, err := s.readCursor(ctx, from.cursor)
+	if err != nil && !errors.Is(err, ErrNoCursor) {
+		return err
+	}
+	s.epoch = cmp.Or(from.epoch, v.Epoch, cursorvalue.FirstEpoch)
+	s.follow(ctx, from.cursor, v, rev)
 	return nil
 }
 
 func (s *subscription) startAtCursor(ctx context.Context, name string) error {
 	created := false
-	r, err := outcome.Get(ctx, s.client, s.cursor(name))
-	if err == nil && len(r.KVs) == 0 {
+	_, v, rev, err := s.readCursor(ctx, name)
+	if errors.Is(err, ErrNoCursor) {
 		created = topiccursor.Create(ctx, s.client, s.prefix, name)
-		r, err = outcome.Get(ctx, s.client, s.cursor(name))
+		_, v, rev, err = s.readCursor(ctx, name)
 	}
-	if err != nil {
+	exists := err == nil
+	if !exists && !errors.Is(err, ErrNoCursor) {
 		return err
 	}
-
-	s.history = s.client.History()
-	kv, ok := r.First()
-	if !ok {
-		return s.read(ctx, true)
-	}
-	p, err := topiccursor.Parse(kv.Value)
-	if err != nil {
-		return fmt.Errorf("cursor %s: key %q has the invalid value %q: %w; use another name for the cursor",
-			name, kv.Key, kv.Value, waitqueue.ErrUnrelated)
-	}
-	if p.Revision > r.Header.Revision {
+	if v.Revision > rev {
 		return fmt.Errorf("%w: %s is at revision %d but the store is at %d, "+
 			"so the store was restored to an earlier state; delete key %q to begin with the oldest message",
-			ErrAhead, name, p.Revision, r.Header.Revision, kv.Key)
+			ErrAhead, name, v.Revision, rev, s.cursor(name))
 	}
 
-	s.seq, s.rev, s.next = p.Seq, p.Revision, p.Revision // the same revision may have more messages
+	s.history, s.mark, s.epoch = s.client.History(), v.Mark, cmp.Or(v.Epoch, cursorvalue.FirstEpoch)
+	s.follow(ctx, name, v, rev)
+	if exists {
+		s.seq, s.rev, s.next = v.Seq, v.Revision, v.Revision // the same revision may have more messages
+	}
 	if simbug.On(simbug.CursorCutsBatch) {
 		s.next++
+	}
+
+	if s.isRestored {
+		v.Missed = -1
+	}
+	if v.Missed != 0 {
+		if err := s.emit(Message{Seq: v.Seq, Revision: v.Revision, Missed: v.Missed, History: s.history}); err != nil {
+			return err
+		}
+	}
+	if !exists {
+		return s.read(ctx, true)
 	}
 	if created {
 		return s.read(ctx, false) // a watch would search the history since the oldest message
@@ -193,6 +247,9 @@ func (s *subscription) deliver(kv sdk.KV) error {
 	if err != nil {
 		return err
 	}
+	if s.isMoved() {
+		return errMoved
+	}
 	if m.Seq <= s.seq {
 		if !s.wasRecreated(m.Revision) {
 			return nil
@@ -202,6 +259,9 @@ func (s *subscription) deliver(kv sdk.KV) error {
 	if missed := m.Seq - 1 - s.seq; s.seq >= 0 && missed > 0 {
 		if err := s.gap(m.Seq-1, missed, m.Revision-1); err != nil {
 			return err
+		}
+		if s.isMoved() {
+			return errMoved
 		}
 	}
 	s.seq, s.rev, s.next = m.Seq, m.Revision, m.Revision

@@ -127,12 +127,12 @@ func TestASubscription(t *testing.T) {
 	})
 	run(t, "takes a cursor up to the store's revision", func(r *rig) {
 		for ahead, want := range []error{context.Canceled, topic.ErrAhead} {
-			r.At("Put", recipetest.LoseRequest)
+			r.At("put t/cursors/c", recipetest.LoseRequest)
 			r.is(r.mine.Save(r.Context(), "c", topic.Message{Seq: 1, Revision: revision(r.T, r.store) + 1 + int64(ahead)}), nil)
 			_, err := r.collect(topic.FromCursor("c"))
 			r.is(err, want)
 		}
-		r.At("Put", recipetest.Deny)
+		r.At("put t/cursors/c", recipetest.Deny)
 		r.is(r.mine.Save(r.Context(), "c", topic.Message{}), sdk.ErrPermissionDenied)
 	})
 	run(t, "ends with a permission error", func(r *rig) {

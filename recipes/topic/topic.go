@@ -19,6 +19,12 @@ var (
 	ErrAhead = errors.New("topic: cursor is ahead of the topic's last message")
 	// ErrTooMany reports a Publish of more than 100 messages.
 	ErrTooMany = errors.New("topic: too many messages at once")
+	// ErrNoTopic reports an attempt to trim a topic that does not exist, or to move its cursors.
+	ErrNoTopic = errors.New("no such topic")
+	// ErrNoCursor reports an attempt to change a cursor that does not exist.
+	ErrNoCursor = errors.New("no such cursor")
+	// ErrPosition reports that a cursor cannot be moved to the given message.
+	ErrPosition = errors.New("cannot move the cursor")
 )
 
 // An Option configures a Topic. Each publisher applies its own limits when it publishes.
@@ -45,7 +51,7 @@ func WithMaxAge(d time.Duration) Option {
 //
 //	NAME/log/SEQ-NONCE   a message
 //	NAME/tail            the last sequence number and the state of trimming
-//	NAME/cursors/CURSOR  a subscriber's position: SEQ REVISION
+//	NAME/cursors/CURSOR  a subscriber's position, SEQ REVISION, and any move or failure
 //	NAME/turns/CURSOR/   the wait queue of the cursor's callers of Consume
 //	NAME/fence           empty; a publisher writes it to end a request whose response was lost
 type Topic struct {
@@ -61,6 +67,7 @@ type Topic struct {
 		queue     []*call // the calls of Publish that wait for an attempt
 		hasWriter bool
 	}
+	saved savedValues
 
 	// Only the writer uses the fields below; see combine.go.
 	last          int64 // the last message that this Topic has published
@@ -113,6 +120,9 @@ type Message struct {
 	// History is the history ID that Seq and Revision belong to; see [sdk.Client.History]. A
 	// program that stores Seq and Revision for [FromMessage] should store History too.
 	History string
+	// Epoch identifies the cursor's last [Topic.Seek] before the delivery, so that [Topic.Save] can
+	// tell whether another has followed. It is 0 if the subscription has no cursor.
+	Epoch int64
 }
 
 // log returns the key of the message with sequence number seq, without the nonce at its end.

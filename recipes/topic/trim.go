@@ -1,10 +1,13 @@
 package topic
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
+	"github.com/musterhq/muster/internal/protocol/cursorvalue"
 	"github.com/musterhq/muster/internal/protocol/sequence"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
@@ -15,11 +18,14 @@ import (
 const trimPageSize = 10_000
 
 // Trim deletes all but the newest keep messages, and returns how many it deleted. It ignores
-// messages that are published meanwhile, and fails if the topic does not exist. Cursors stay, and
-// numbering continues.
+// messages that are published meanwhile, and fails if the topic does not exist. Numbering continues.
 //
-// Trim only deletes keys, so it works in a full store. It deletes the oldest messages first, in
-// several transactions if there are many. After an error, it is safe to call Trim again.
+// Trim then moves the cursors that are behind the oldest message, and their subscribers get a gap.
+// It leaves a cursor that a permission, a quota or a full store keeps it from writing, whose
+// subscribers can get the deleted messages until the next compaction.
+//
+// Trim works in a full store. It deletes the oldest messages first, in several transactions if there
+// are many. After an error, it is safe to call Trim again.
 func (t *Topic) Trim(ctx context.Context, keep int64) (deleted int64, err error) {
 	if keep < 0 {
 		return 0, t.describe(fmt.Errorf("cannot keep %d messages; specify 0 or more", keep))
@@ -35,7 +41,7 @@ func (t *Topic) Trim(ctx context.Context, keep int64) (deleted int64, err error)
 		}
 	}
 	if last.Seq <= 0 {
-		return 0, t.describe(errors.New("no such topic"))
+		return 0, t.describe(ErrNoTopic)
 	}
 
 	// The tail stays as it is. Its marks measure from the end of the log, so publishers treat the
@@ -43,8 +49,11 @@ func (t *Topic) Trim(ctx context.Context, keep int64) (deleted int64, err error)
 	for from := t.log(0); ; {
 		page, err := outcome.Get(ctx, t.client, from,
 			sdk.WithRange(t.log(last.Seq+1)), sdk.WithKeysOnly(), sdk.WithLimit(trimPageSize))
-		if err != nil || page.Count <= keep {
+		if err != nil {
 			return deleted, t.describe(err)
+		}
+		if page.Count <= keep {
+			return deleted, t.describe(t.moveTrimmedCursors(ctx))
 		}
 		for _, kv := range page.KVs {
 			if _, _, ok := sequence.ParseKey(t.prefix, kv.Key); !ok {
@@ -58,6 +67,48 @@ func (t *Topic) Trim(ctx context.Context, keep int64) (deleted int64, err error)
 			return deleted, t.describe(err)
 		}
 		from, deleted = end, deleted+n
+	}
+}
+
+// moveTrimmedCursors moves the cursors that are behind the oldest message.
+func (t *Topic) moveTrimmedCursors(ctx context.Context) error {
+	oldest, err := t.findBefore(ctx, 0)
+	if err != nil {
+		return err
+	}
+	trim := func(v cursorvalue.Value, at int64) (cursorvalue.Value, error) {
+		return v.Trim(oldest.Position, at), nil
+	}
+
+	folder := t.cursor("")
+	for from := folder; ; {
+		page, err := outcome.Get(ctx, t.client, from, sdk.WithRange(sdk.PrefixEnd(folder)), sdk.WithLimit(pageSize))
+		if isRefusal(err) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+
+		// The writes of a page share their syncs.
+		var moving sync.WaitGroup
+		errs := make([]error, len(page.KVs))
+		for i, kv := range page.KVs {
+			from = kv.Key + "\x00"
+			if v, _ := cursorvalue.Parse(kv.Value); v.Seq >= oldest.Seq || !cursorvalue.Matches(kv.Value) {
+				continue
+			}
+			moving.Go(func() {
+				_, err := t.move(ctx, kv.Key[len(folder):], oldest, trim)
+				if !isRefusal(err) && !errors.Is(err, ErrNoCursor) {
+					errs[i] = err
+				}
+			})
+		}
+		moving.Wait()
+		if err := cmp.Or(errs...); err != nil || !page.More {
+			return err
+		}
 	}
 }
 

@@ -29,7 +29,7 @@ var (
 
 	// participant matches what follows NAME/ in the key of a recipe's client: LEASE-NONCE.
 	participant = lazyregexp.New(`^[0-9a-f]+-[0-9a-f]{16}$`)
-	// numberPair matches a counter's record of an addition, and a topic's cursor.
+	// numberPair matches a counter's record of an addition.
 	numberPair   = lazyregexp.New(`^\d+ -?\d+$`)
 	barrierState = lazyregexp.New(`^\s*(raised|lowered)\s*$`)
 	roundState   = lazyregexp.New(`^(open|done|broken) \d+( \d+)?$`)

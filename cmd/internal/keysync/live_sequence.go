@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/musterhq/muster/internal/base/lazyregexp"
+	"github.com/musterhq/muster/internal/protocol/cursorvalue"
 	stored "github.com/musterhq/muster/internal/protocol/sequence"
 	"github.com/musterhq/muster/sdk"
 )
@@ -85,7 +86,7 @@ func topicOf(key string, value []byte) (string, bool) {
 		return strings.TrimSuffix(key, stored.FenceName), true
 	}
 	i := strings.LastIndex(key, "/cursors/")
-	return key[:i+1], i >= 0 && numberPair.Match(value)
+	return key[:i+1], i >= 0 && cursorvalue.Matches(value)
 }
 
 // raiseSequences keeps the changes that raise a number. If a tail or a counter was deleted after

@@ -131,6 +131,10 @@ func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
 		{"", "POST", "/v1/topics/{name}", "42", `"seq":1`},
 		{"", "GET", "/v1/topics/{name}?from=oldest", "", `event: subscribed`},
 		{"", "PUT", "/v1/topics/{name}/cursors/{cursor}?id=2-1", "", ""},
+		{"", "POST", "/v1/topics/{name}/cursors/{cursor}/seek?to=1", "", `"next":1`},
+		{"", "POST", "/v1/topics/{name}/cursors/{cursor}/failure?id=2-1&reason=bad", "", ""},
+		{"", "POST", "/v1/topics/{name}/cursors/{cursor}/skip?seq=1", "", `"next":2`},
+		{"", "POST", "/v1/topics/{name}/trim?keep=0", "", `"deleted":1`},
 	} {
 		if c.route == "" {
 			c.route, _, _ = strings.Cut(strings.Replace(c.path, one, "/v1/services/{service}/instances/{id}", 1), "?")

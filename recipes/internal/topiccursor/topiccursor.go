@@ -1,4 +1,4 @@
-// Package topiccursor encodes and creates the cursors of topics, for package topic and the HTTP
+// Package topiccursor names and creates the cursors of topics, for package topic and the HTTP
 // API. Package topic documents the keys.
 package topiccursor
 
@@ -7,28 +7,13 @@ import (
 	"encoding/json"
 	"fmt"
 
+	"github.com/musterhq/muster/internal/protocol/cursorvalue"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
 
-// A Position is the value of a cursor: the sequence number of the last message that was handled,
-// and the revision from which later messages can be found.
-type Position struct{ Seq, Revision int64 }
-
 // Key returns the key of the named cursor. The prefix is the topic's name and a slash.
 func Key(prefix, name string) string { return prefix + "cursors/" + name }
-
-// Parse decodes the value of a cursor.
-func Parse(value []byte) (p Position, err error) {
-	_, err = fmt.Sscanf(string(value), "%d %d", &p.Seq, &p.Revision)
-	return p, err
-}
-
-// Encode returns the value of a cursor at p.
-func (p Position) Encode() []byte { return fmt.Appendf(nil, "%d %d", p.Seq, p.Revision) }
-
-// Covers reports whether a cursor at p has reached or passed q.
-func (p Position) Covers(q Position) bool { return p.Seq >= q.Seq && p.Revision >= q.Revision }
 
 // Create creates the named cursor before the oldest retained message, unless it exists, and reports
 // whether it did. It waits through an outage until ctx ends.
@@ -45,7 +30,7 @@ func Create(ctx context.Context, c *sdk.Client, prefix, name string) bool {
 		}
 		r, err := c.Txn(ctx, sdk.Txn{
 			If:   append(valid, sdk.CmpCreate(key, "=", 0)),
-			Then: []sdk.Op{sdk.OpPut(key, p.Encode())},
+			Then: []sdk.Op{sdk.OpPut(key, cursorvalue.Value{Position: p}.Encode())},
 		})
 		return r.Succeeded, err
 	})
@@ -57,7 +42,9 @@ const sampleSize = 32
 
 // findOldest returns the position before the oldest retained message, and the conditions under
 // which that position precedes all retained messages.
-func findOldest(ctx context.Context, c *sdk.Client, prefix string) (p Position, valid []sdk.Cmp, err error) {
+func findOldest(
+	ctx context.Context, c *sdk.Client, prefix string,
+) (p cursorvalue.Position, valid []sdk.Cmp, err error) {
 	log := prefix + "log/"
 	r, err := c.Txn(ctx, sdk.Txn{Then: []sdk.Op{
 		sdk.OpGet(prefix + "tail"),
@@ -74,14 +61,14 @@ func findOldest(ctx context.Context, c *sdk.Client, prefix string) (p Position, 
 		}
 	}
 
-	p = Position{tail.Seq, r.Header.Revision}
+	p = cursorvalue.Position{Seq: tail.Seq, Revision: r.Header.Revision}
 	for i, kv := range r.Results[1].Get.KVs {
 		var seq int64
 		if _, err := fmt.Sscanf(kv.Key[len(log):], "%16x-", &seq); err != nil {
 			return p, nil, err
 		}
 		if i == 0 {
-			p = Position{seq - 1, kv.CreateRevision - 1}
+			p = cursorvalue.Position{Seq: seq - 1, Revision: kv.CreateRevision - 1}
 			// Undoing a trim gives the oldest messages the newest revisions. A subscription that
 			// watched from there would miss the other messages.
 			valid = []sdk.Cmp{sdk.CmpCreate(log, ">", p.Revision).WithPrefix()}

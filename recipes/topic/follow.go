@@ -1,0 +1,150 @@
+package topic
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/protocol/cursorvalue"
+	"github.com/musterhq/muster/sdk"
+)
+
+// errMoved interrupts a subscription, or a handler, whose cursor was moved.
+var errMoved = errors.New("topic: the cursor was moved")
+
+// A follower watches a subscription's cursor for moves.
+type follower struct {
+	// latest is the value that the last move wrote, or the first value that was read.
+	latest  atomic.Pointer[cursorvalue.Value]
+	running sync.WaitGroup
+
+	mu struct {
+		sync.Mutex
+		listeners []func() // called after latest has changed
+	}
+}
+
+// run follows the cursor after the given revision, until ctx ends. If its watch fails, it reads the
+// cursor instead, so that a limit on watches does not end the subscription.
+func (f *follower) run(ctx context.Context, t *Topic, name string, rev int64) {
+	for backoff := retry.Jittered(time.Second, 5*time.Second); ; {
+		for b, err := range t.client.Watch(ctx, t.cursor(name), sdk.WithRev(rev+1), sdk.WithFilterDelete()) {
+			if err != nil {
+				break
+			}
+			for _, e := range b.Events {
+				v, _ := cursorvalue.Parse(e.KV.Value) // an invalid value has no mark
+				f.observe(v)
+			}
+		}
+
+		for rev = 0; rev == 0; {
+			if !backoff.Wait(ctx) {
+				return
+			}
+			var v cursorvalue.Value
+			_, v, rev, _ = t.readCursor(ctx, name) // the subscription's own requests report a failure
+			f.observe(v)
+		}
+	}
+}
+
+// observe notes a value of the cursor. One without a mark is never a move: the cursor was deleted,
+// or saved by a client of release 0.9.0.
+func (f *follower) observe(v cursorvalue.Value) {
+	if v.At == 0 || v.Mark == f.latest.Load().Mark {
+		return
+	}
+	f.latest.Store(&v)
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, listener := range f.mu.listeners {
+		listener()
+	}
+}
+
+// listen calls check now, and after each move until a matching call of unlisten. The calls must nest.
+func (f *follower) listen(check func()) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.mu.listeners = append(f.mu.listeners, check)
+	check()
+}
+
+func (f *follower) unlisten() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.mu.listeners = f.mu.listeners[:len(f.mu.listeners)-1]
+}
+
+// follow starts the follower with a value that was read at revision rev.
+func (s *subscription) follow(ctx context.Context, name string, v cursorvalue.Value, rev int64) {
+	f := new(follower)
+	f.latest.Store(&v)
+	f.running.Go(func() { f.run(ctx, s.Topic, name, rev) })
+	s.follower = f
+}
+
+// isMoved reports whether there is a move that the subscription has not applied.
+func (s *subscription) isMoved() bool {
+	return s.follower != nil && s.follower.latest.Load().Mark != s.mark
+}
+
+// untilMoved runs a step of the subscription. It returns errMoved if a move interrupts the step.
+func (s *subscription) untilMoved(ctx context.Context, step func(context.Context) error) error {
+	if s.follower == nil {
+		return step(ctx)
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	applied := s.mark
+	s.follower.listen(func() {
+		if s.follower.latest.Load().Mark != applied {
+			cancel(errMoved)
+		}
+	})
+	defer s.follower.unlisten()
+
+	err := step(ctx)
+	if !errors.Is(err, errStopped) && errors.Is(context.Cause(ctx), errMoved) {
+		return errMoved
+	}
+	return err
+}
+
+// applyMove continues the subscription at the cursor, unless it is already beyond a skip or trim.
+func (s *subscription) applyMove(ctx context.Context) error {
+	v := *s.follower.latest.Load()
+	here := cursorvalue.Delivery{Position: cursorvalue.Position{Seq: s.seq, Revision: max(s.rev, s.next-1)}}
+	if s.seq >= 0 {
+		here.Revision = s.rev
+	}
+	isSeek := v.Replaces(s.epoch)
+	s.mark = v.Mark
+	if v.Epoch != 0 {
+		s.epoch = v.Epoch
+	}
+	if s.isForeign(s.history) || (!isSeek && !v.Rejects(here)) {
+		return nil
+	}
+
+	missed := v.Missed
+	if !isSeek && s.seq >= 0 {
+		missed = v.Trimmed - s.seq
+	}
+	s.seq, s.rev, s.next, s.unproven = v.Seq, v.Revision, v.Revision, false
+	if missed > 0 {
+		return s.gap(v.Seq, missed, v.Revision)
+	}
+	if isSeek {
+		return s.read(ctx, false) // a watch would search the history since that message
+	}
+	return nil
+}
+
+// takeBack makes the last delivery count as not made, so that a trim reports it in its gap.
+func (s *subscription) takeBack(m Message) { s.seq = min(s.seq, max(m.Seq-max(m.Missed, 1), 0)) }

@@ -192,6 +192,13 @@ type cursorLine struct {
 	Name decodedText `json:"name"`
 	Seq  int64       `json:"seq"`
 	Lag  int64       `json:"lag"`
+
+	Failure *struct {
+		Seq      int64  `json:"seq"`
+		Attempts int64  `json:"attempts"`
+		Error    string `json:"error"`
+		Since    string `json:"since"`
+	} `json:"failure,omitempty"`
 }
 
 type topicsResult struct {
@@ -206,6 +213,9 @@ func (r topicsResult) fields(t *text) {
 		t.printf("\"Bytes\" : %d\n\"Last\" : %d\n\"Cursors\" : %d\n", l.Bytes, l.Last, l.CursorCount)
 		for _, c := range l.Cursors {
 			t.printf("\"Cursor\" : %q\n\"Seq\" : %d\n\"Lag\" : %d\n", string(c.Name), c.Seq, c.Lag)
+			if f := c.Failure; f != nil {
+				t.printf("\"FailingSeq\" : %d\n\"Attempts\" : %d\n\"Error\" : %q\n", f.Seq, f.Attempts, f.Error)
+			}
 		}
 		t.printf("\n")
 	}

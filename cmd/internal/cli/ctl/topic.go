@@ -17,6 +17,7 @@ func topicCommand(g *globals) *cobra.Command {
   muster ctl topic publish prices 42`,
 	}
 	cmd.AddCommand(topicPublishCommand(g), topicSubscribeCommand(g), topicListCommand(g), topicTrimCommand(g))
+	cmd.AddCommand(topicSkipCommand(g), topicSeekCommand(g))
 	return cmd
 }
 
@@ -26,7 +27,8 @@ func topicListCommand(g *globals) *cobra.Command {
 		Short: "List the topics, with their sizes and cursors",
 		Long: `List the topics that you may read: name, number and size of the retained messages, last sequence
 number, and the slowest cursor with its lag. A lag above the number of messages means that unread
-messages were trimmed. -w fields and -w json show the 50 slowest cursors.`,
+messages were trimmed. -w fields and -w json show the 50 slowest cursors, with the error
+of a subscriber that fails.`,
 		Example: `  muster ctl topic list
   muster ctl topic list shop/ -w json`,
 		RunE: g.runList("topic", "Start one with 'muster ctl topic publish NAME VALUE'.",
@@ -62,7 +64,9 @@ func topicTrimCommand(g *globals) *cobra.Command {
 		Use:   "trim NAME --keep N",
 		Short: "Delete a topic's oldest messages",
 		Long: `Delete all but the newest N messages, whether or not subscribers have read them, and print how many
-were deleted. Cursors stay, and numbering continues.
+were deleted. Numbering continues. Cursors that are behind the oldest message move there, and their
+subscribers get a gap. A cursor that cannot be written, for lack of permission or space, stays, and
+its subscriber can get the deleted messages until the next compaction.
 
 The command also works in a full store. The space is free after the next compaction, which is
 automatic if the members' retention is auto; otherwise see 'muster ctl compaction'.`,

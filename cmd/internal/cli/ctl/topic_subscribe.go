@@ -154,6 +154,9 @@ func (s *subscriber) process(ctx context.Context, m topic.Message) error {
 			m.Seq, explainDoubt(err))
 		return errStopped
 	}
+	if err != nil && s.cursor != "" {
+		_ = s.topic.ReportFailure(ctx, s.cursor, m, err) // the command's error matters more
+	}
 	return err
 }
 

@@ -264,7 +264,7 @@ groups:
         expr: |
           max by (job, kind) (
             (
-              muster_problems{kind=~"service_.*|host_lost|dead_letters|config_.*|certificate", severity="warning"}
+              muster_problems{kind=~"service_.*|host_lost|dead_letters|subscriber_failing|config_.*|certificate", severity="warning"}
                 or (muster_problems{kind="agent_stuck"} unless on () muster_agent_problems)
                 or muster_problem{subject=~"(history_unwritable|checkpoint_failing|not_serving)/.*"}
             ) and on (job, instance) etcd_server_has_leader == 1

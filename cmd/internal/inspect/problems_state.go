@@ -90,6 +90,7 @@ func replicas(at *mvcc.Moment) (copies []linkstate.Copy) {
 func (a *API) addRecipes(state *problem.State, r *reader) {
 	if !r.view.HasAlarm(pb.AlarmType_CORRUPT) {
 		state.Queues = a.queuesWithDeadLetters(r, dater{a, r.at, a.sample()})
+		state.Subscribers = a.failingSubscribers(r)
 		state.Settings = a.unsettledSettings(r)
 	}
 }

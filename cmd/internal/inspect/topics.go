@@ -6,9 +6,13 @@ import (
 	"context"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/base/clip"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
+	"github.com/musterhq/muster/internal/diagnosis/problem"
+	"github.com/musterhq/muster/internal/protocol/cursorvalue"
 )
 
 // The layout of a topic's keys is documented in recipes/topic.
@@ -34,6 +38,51 @@ type cursorEntry struct {
 	Name []byte `json:"name"`
 	Seq  int64  `json:"seq"`
 	Lag  int64  `json:"lag"`
+
+	Failure *cursorFailure `json:"failure,omitempty"`
+}
+
+type cursorFailure struct {
+	Seq      int64     `json:"seq"`
+	Attempts int64     `json:"attempts"`
+	Error    string    `json:"error"`
+	Since    time.Time `json:"since"`
+}
+
+// failureOf returns the failure that is recorded in a cursor's value, or nil.
+func failureOf(value []byte) *cursorFailure {
+	if !bytes.Contains(value, []byte(`"failure"`)) { // much faster than parsing every cursor
+		return nil
+	}
+	v, _ := cursorvalue.Parse(value) // an invalid value has no failure
+	f := v.Failure
+	if f.Attempts <= 0 {
+		return nil
+	}
+
+	const maxTime = 1 << 37 // JSON cannot hold a year above 9999
+	since := time.Unix(min(max(f.First, 0), maxTime), 0).UTC()
+	return &cursorFailure{f.Seq, f.Attempts, clip.Valid(f.Error, cursorvalue.MaxError), since}
+}
+
+// failingSubscribers returns the cursors with a failure, of the topics that the caller may read.
+func (a *API) failingSubscribers(r *reader) (failing []problem.Subscriber) {
+	_, names := a.recipes.recentNames(r)
+	for _, name := range names {
+		if !r.readable(prefix(name+"/")) || !r.hasTopic(name) {
+			continue
+		}
+		folder := name + "/cursors/"
+		for rec := range r.at.Live(prefix(folder)) {
+			if f := failureOf(rec.Value()); f != nil {
+				failing = append(failing, problem.Subscriber{
+					Topic: name, Cursor: string(rec.Key()[len(folder):]),
+					Seq: f.Seq, Attempts: f.Attempts, Error: f.Error, Since: f.Since,
+				})
+			}
+		}
+	}
+	return failing
 }
 
 func (a *API) listTopics(ctx context.Context, q *query) (any, error) {
@@ -74,7 +123,9 @@ func (r *reader) topic(name string) (e topicEntry, exists bool) {
 		if seq, err := strconv.ParseUint(string(position), 10, 63); ok && err == nil {
 			// A cursor is ahead of the tail if the topic's numbers have started again.
 			lag := max(e.Last-int64(seq), 0)
-			e.Cursors = append(e.Cursors, cursorEntry{Name: rec.Key()[len(folder):], Seq: int64(seq), Lag: lag})
+			e.Cursors = append(e.Cursors, cursorEntry{
+				Name: rec.Key()[len(folder):], Seq: int64(seq), Lag: lag, Failure: failureOf(rec.Value()),
+			})
 		}
 	}
 

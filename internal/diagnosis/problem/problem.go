@@ -34,6 +34,7 @@ const (
 	ServiceDegraded   Kind = "service_degraded"
 	AgentStuck        Kind = "agent_stuck"
 	DeadLetters       Kind = "dead_letters"
+	SubscriberFailing Kind = "subscriber_failing"
 	ConfigStuck       Kind = "config_stuck"
 	ConfigRejected    Kind = "config_rejected"
 	ConfigAbandoned   Kind = "config_abandoned"
@@ -47,6 +48,7 @@ const (
 var Kinds = []Kind{
 	Cluster, ServiceDown, HostLost, ServiceVanished, ServiceFailedOver, LinkStale, Quota, ServiceDegraded, AgentStuck, DeadLetters, Certificate,
 	BackupLate, BackupUnverified, ConfigRejected, ConfigAbandoned, ConfigStuck, ConfigDeleted,
+	SubscriberFailing,
 }
 
 // A Severity says how urgent a problem is.
@@ -84,6 +86,9 @@ type Problem struct {
 	Member   string   `json:"member,omitempty"`
 	DC       string   `json:"dc,omitempty"`
 	Queue    []byte   `json:"queue,omitempty"`
+	Topic    []byte   `json:"topic,omitempty"`
+	Cursor   []byte   `json:"cursor,omitempty"`
+	Seq      int64    `json:"seq,omitempty"` // the message on which the cursor's subscriber fails
 	Prefix   []byte   `json:"prefix,omitempty"`
 	Key      []byte   `json:"key,omitempty"`
 }
@@ -164,6 +169,8 @@ type State struct {
 	Quotas   []machine.PrefixQuota
 	Queues   []Queue  // the queues with dead letters that the caller may read
 	Backups  []Backup // the archives whose records the caller may read
+	// Subscribers holds the failing subscribers of the topics that the caller may read.
+	Subscribers []Subscriber
 	// Settings holds the settings that may have a problem, if the caller may read them.
 	Settings []rollout.Status
 	// Enrollment is nil unless the cluster has CAs and the caller is root.
@@ -225,6 +232,7 @@ func evaluate(s *State) *evaluation {
 	e.checkLinks()
 	e.checkQuotas()
 	e.checkQueues()
+	e.checkSubscribers()
 	e.checkSettings()
 	e.checkCertificates()
 	e.checkBackups()

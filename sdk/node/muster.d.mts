@@ -205,7 +205,8 @@ export declare class Client {
      * Calls handle for each new message, in order and through any outage, until stop is called.
      *
      * With oldest, it begins with the retained messages. With a cursor, it begins after the last message for which
-     * handle returned, or else with the oldest. An exception from handle or onGap ends the call.
+     * handle returned, or else with the oldest. An exception from handle or onGap ends the call, and is recorded in
+     * the cursor for `muster ctl doctor`. The call follows the cursor if that is moved.
      *
      * onGap gets the number of messages that were missed, or -1 if that is unknown. The default logs a warning.
      * @param {string} topic @param {(message: Message) => unknown} handle
@@ -216,4 +217,14 @@ export declare class Client {
         oldest?: boolean;
         onGap?: (missed: number) => unknown;
     }): Promise<void>;
+    /**
+     * Moves a cursor past message seq, unless it has passed it, and returns the number of its next message.
+     * @param {string} topic @param {string} cursor @param {number} seq
+     */
+    skip(topic: string, cursor: string, seq: number): Promise<number>;
+    /**
+     * Moves a cursor to the message with the given number, or to the end. Returns the number of its next message.
+     * @param {string} topic @param {string} cursor @param {number | 'end'} to
+     */
+    seek(topic: string, cursor: string, to: number | 'end'): Promise<number>;
 }

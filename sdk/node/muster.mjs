@@ -417,7 +417,8 @@ export class Client {
    * Calls handle for each new message, in order and through any outage, until stop is called.
    *
    * With oldest, it begins with the retained messages. With a cursor, it begins after the last message for which
-   * handle returned, or else with the oldest. An exception from handle or onGap ends the call.
+   * handle returned, or else with the oldest. An exception from handle or onGap ends the call, and is recorded in
+   * the cursor for `muster ctl doctor`. The call follows the cursor if that is moved.
    *
    * onGap gets the number of messages that were missed, or -1 if that is unknown. The default logs a warning.
    * @param {string} topic @param {(message: Message) => unknown} handle
@@ -431,25 +432,57 @@ export class Client {
     let { onGap } = options
     onGap ??= (missed) => warn(`missed ${missed > 0 ? missed : 'an unknown number of'} messages of ${topic}`)
 
+    const cursorPath = `${path}/cursors/${quote(cursor ?? '')}`
     await this.#followTopic(path, start, async (id, data) => {
       this.#handlers++
       try {
         await (data.missed ? onGap(data.missed) : handle({ seq: data.seq, value: decodeValue(data) }))
+      } catch (error) {
+        if (cursor && error !== this.stopped.reason) {
+          const query = new URLSearchParams({ id, gap: String(Boolean(data.missed)), reason: summarize(error) })
+          await this.request('POST', `${cursorPath}/failure?${query}`).catch(() => {}) // the handler's error matters more
+        }
+        throw error
       } finally {
         this.#handlers--
         if (this.stopped.aborted) this.stop()
       }
-      if (cursor) await this.#saveCursor(`${path}/cursors/${quote(cursor)}?id=${quote(id)}`)
+      return Boolean(cursor) && this.#saveCursor(`${cursorPath}?id=${quote(id)}`)
     })
   }
 
   /**
-   * Calls deliver for each message and gap. It reconnects after the last event that it has read.
+   * Moves a cursor past message seq, unless it has passed it, and returns the number of its next message.
+   * @param {string} topic @param {string} cursor @param {number} seq
+   */
+  async skip(topic, cursor, seq) {
+    return this.#moveCursor(topic, cursor, `skip?seq=${quote(String(seq))}`)
+  }
+
+  /**
+   * Moves a cursor to the message with the given number, or to the end. Returns the number of its next message.
+   * @param {string} topic @param {string} cursor @param {number | 'end'} to
+   */
+  async seek(topic, cursor, to) {
+    return this.#moveCursor(topic, cursor, `seek?to=${quote(String(to))}`)
+  }
+
+  /** @param {string} topic @param {string} cursor @param {string} move @returns {Promise<number>} */
+  async #moveCursor(topic, cursor, move) {
+    const path = `/v1/topics/${quote(topic)}/cursors/${quote(cursor)}/${move}`
+    return (await this.#retry(() => this.request('POST', path), WAIT)).next
+  }
+
+  /**
+   * Calls deliver for each message and gap. It reconnects after the last event that it has read. If deliver returns
+   * true, the cursor was moved and the events that were already sent are obsolete, so it starts again.
    * @param {string} path @param {Record<string, string>} start
-   * @param {(id: string, data: { seq: number, missed?: number, value?: string }) => Promise<void>} deliver
+   * @param {(id: string, data: { seq: number, missed?: number, value?: string }) => Promise<boolean>} deliver
    */
   async #followTopic(path, start, deliver) {
     let warned = false
+    /** @type {Record<string, string>} */
+    let headers = {}
     /** The error of deliver, which must not count as one of the connection. @type {unknown[]} */
     const failures = []
     /** @param {http.IncomingMessage} response @param {(seconds: number) => void} setLimit */
@@ -458,19 +491,24 @@ export class Client {
         if (this.stopped.aborted) return
         // A new request logs in again.
         if (event === 'ended') throw new MusterError((data.status ?? 401) === 401 ? 503 : data.status, data.error)
-        if (id) start = { from: id }
+        if (id) headers = { 'Last-Event-ID': id }
         warned = false
-        if (event === 'message' || event === 'gap') await deliver(id, data).catch((error) => failures.push(error))
-        if (failures.length > 0) return
+        if (event !== 'message' && event !== 'gap') continue
+        const interrupted = await deliver(id, data).catch((error) => failures.push(error))
+        if (interrupted) {
+          headers = {}
+          return
+        }
       }
       throw new MusterError(0, 'the subscription was closed')
     }
 
     while (!this.stopped.aborted) {
-      const options = { timeout: MAX_SILENCE, signal: this.stopped }
+      const options = { timeout: MAX_SILENCE, signal: this.stopped, headers }
       const error = await this.#send('GET', `${path}?${new URLSearchParams(start)}`, options, read).catch((e) => e)
       if (failures.length > 0) throw failures[0]
       if (this.stopped.aborted) return
+      if (error === undefined) continue // the cursor was moved
       if (!isTransient(error)) throw error
       if (!warned) warn(`${error}; trying again`)
       warned = true
@@ -478,13 +516,14 @@ export class Client {
     }
   }
 
-  /** @param {string} path */
+  /** Returns whether the cursor was moved, so that the position was not saved. @param {string} path */
   async #saveCursor(path) {
     try {
-      await this.#retry(() => this.request('PUT', path))
+      return Boolean((await this.#retry(() => this.request('PUT', path)))?.moved)
     } catch (error) {
       ignoreStop(error)
       warn('stopped before the cursor was saved, so the last message may be delivered again')
+      return false
     }
   }
 
@@ -528,8 +567,7 @@ export class Client {
       await handle(item)
     } catch (error) {
       warn(`item ${item.id}, attempt ${item.attempt}: ${error}`)
-      const summary = String(error).slice(0, 500)
-      const reason = summary.slice(0, new TextEncoder().encodeInto(summary, new Uint8Array(1024)).read)
+      const reason = summarize(error)
       verdict = `${path}/nack?${new URLSearchParams({ lease: item.lease, reason })}`
     }
 
@@ -1489,6 +1527,12 @@ const isBackground = (signal) => signal !== undefined && background.has(signal)
 const statusOf = (error) => (error instanceof MusterError ? error.status : 0)
 /** @param {unknown} error */
 const isTransient = (error) => error instanceof MusterError && error.transient
+/** Describes an error within the server's limit for a reason. @param {unknown} error */
+function summarize(error) {
+  const summary = String(error).slice(0, 500)
+  return summary.slice(0, new TextEncoder().encodeInto(summary, new Uint8Array(1024)).read)
+}
+
 /** Reports whether a member or agent has no room for a watch or a waiting call. @param {unknown} reason */
 const isLimit = (reason) => /watcher limit|too many watches/.test(String(reason))
 /** @param {string} message */

@@ -448,47 +448,74 @@ class Client:
         """Calls handle for each new message, in order and through any outage, until stop is called.
 
         With oldest, it begins with the retained messages. With a cursor, it begins after the last message for which
-        handle returned, or else with the oldest. An exception from handle or on_gap ends the call.
+        handle returned, or else with the oldest. An exception from handle or on_gap ends the call, and is recorded in
+        the cursor for `muster ctl doctor`. The call follows the cursor if that is moved.
 
         on_gap gets the number of messages that were missed, or -1 if that is unknown. The default logs a warning.
         """
         _require_no_event_loop("subscribe")
         path, owner, key = f"/v1/topics/{_quote(topic)}", os.getpid(), object()
         start = {"cursor": cursor} if cursor else {"from": "oldest" if oldest else "now"}
-        events = self._follow_topic(path, start, lambda: self.stopped or os.getpid() != owner)
+        cursor_path = f"{path}/cursors/{_quote(cursor)}"
 
-        with self._looping(), _new_event_loop() as loop, contextlib.closing(events):
-            for position, data in events:
-                self._handling[key] = owner
-                try:
-                    if not (missed := data.get("missed")):
-                        self._call(handle, Message(data["seq"], _decode_value(data)), loop)
-                    elif on_gap:
-                        self._call(on_gap, missed, loop)
-                    else:
-                        log.warning("missed %s messages of %s", missed if missed > 0 else "an unknown number of", topic)
-                finally:
-                    del self._handling[key]
-                if os.getpid() != owner:
-                    sys.exit()  # a child that the handler forked must not become a second subscriber
-                if cursor:
-                    self._save_cursor(f"{path}/cursors/{_quote(cursor)}?id={_quote(position)}")
+        def deliver(position: str, data: dict[str, Any], loop: asyncio.AbstractEventLoop) -> bool:
+            """Handles an event, and returns whether the cursor was moved meanwhile."""
+            missed = data.get("missed")
+            self._handling[key] = owner
+            try:
+                if not missed:
+                    self._call(handle, Message(data["seq"], _decode_value(data)), loop)
+                elif on_gap:
+                    self._call(on_gap, missed, loop)
+                else:
+                    log.warning("missed %s messages of %s", missed if missed > 0 else "an unknown number of", topic)
+            except (Exception, SystemExit) as error:
+                failed = not isinstance(error, Stopped) and not (isinstance(error, SystemExit) and not error.code)
+                if cursor and failed and os.getpid() == owner:
+                    query = urllib.parse.urlencode({"id": position, "gap": bool(missed), "reason": _summarize(error)})
+                    with contextlib.suppress(Error):  # the handler's error matters more
+                        self.request("POST", f"{cursor_path}/failure?{query}")
+                raise
+            finally:
+                del self._handling[key]
+            if os.getpid() != owner:
+                sys.exit()  # a child that the handler forked must not become a second subscriber
+            return bool(cursor) and self._save_cursor(f"{cursor_path}?id={_quote(position)}")
+
+        with self._looping(), _new_event_loop() as loop:
+            moved = True
+            while moved:  # the events that were already sent are obsolete after a move
+                events = self._follow_topic(path, start, lambda: self.stopped or os.getpid() != owner)
+                with contextlib.closing(events):
+                    moved = any(deliver(position, data, loop) for position, data in events)
+
+    def skip(self, topic: str, cursor: str, seq: int) -> int:
+        """Moves a cursor past message seq, unless it has passed it, and returns the number of its next message."""
+        return self._move_cursor(topic, cursor, f"skip?seq={_quote(str(seq))}")
+
+    def seek(self, topic: str, cursor: str, to: int | str) -> int:
+        """Moves a cursor to the message with the given number, or to "end". Returns the number of its next message."""
+        return self._move_cursor(topic, cursor, f"seek?to={_quote(str(to))}")
+
+    def _move_cursor(self, topic: str, cursor: str, move: str) -> int:
+        path = f"/v1/topics/{_quote(topic)}/cursors/{_quote(cursor)}/{move}"
+        return int(self._retry(lambda: self.request("POST", path), WAIT)["next"])
 
     def _follow_topic(
         self, path: str, start: dict[str, Any], stop: Callable[[], bool]
     ) -> Generator[tuple[str, dict[str, Any]], None, None]:
         """Yields the ID and data of each message and gap. It reconnects after the last event that it has read."""
-        warned = False
+        url, warned = f"{path}?{urllib.parse.urlencode(start)}", False
+        headers: dict[str, str] = {}
         while not stop():
             try:
-                url = f"{path}?{urllib.parse.urlencode(start)}"
-                with self._open("GET", url, None, _MAX_SILENCE, stop, stream=True) as response:
+                with self._open("GET", url, None, _MAX_SILENCE, stop, stream=True, headers=headers) as response:
                     for name, position, data in _read_events(response):
                         if stop():
                             return
                         if name == "ended":  # a new request logs in again
                             raise Error(503 if data.get("status", 401) == 401 else data["status"], data["error"])
-                        start, warned = {"from": position} if position else start, False
+                        headers, warned = {"Last-Event-ID": position} if position else headers, False
                         if name in ("message", "gap"):
                             yield position, data
                 raise Error(0, "the subscription was closed")
@@ -502,11 +529,13 @@ class Client:
                 warned, refused = True, error.status == 429 or _is_limit(error)
             self._back_off(refused, stop)
 
-    def _save_cursor(self, path: str) -> None:
+    def _save_cursor(self, path: str) -> bool:
+        """Returns whether the cursor was moved, so that the position was not saved."""
         try:
-            self._retry(lambda: self.request("PUT", path), stop=lambda: self.stopped)
+            return bool(self._retry(lambda: self.request("PUT", path), stop=lambda: self.stopped))
         except Stopped:
             log.warning("stopped before the cursor was saved, so the last message may be delivered again")
+            return False
 
     def _process(self, path: str, item: Item, handle: Callable[[Item], object]) -> None:
         owner = os.getpid()
@@ -518,7 +547,7 @@ class Client:
                 if os.getpid() != owner:
                     raise
                 log.warning("item %s, attempt %d: %r", item.id, item.attempt, error)
-                reason = repr(error)[:500].encode(errors="replace")[:1024].decode(errors="ignore")
+                reason = _summarize(error)
                 verdict = f"{path}/nack?lease={item.lease}&reason={_quote(reason)}"
             if os.getpid() != owner:
                 sys.exit()  # a child that the handler forked must not become a second worker
@@ -1850,6 +1879,11 @@ def _read_events(response: http.client.HTTPResponse) -> Iterator[tuple[str, str,
             if b"data" in fields:
                 yield fields[b"event"].decode(), fields.get(b"id", b"").decode(), json.loads(fields[b"data"])
             fields = {}
+
+
+def _summarize(error: BaseException) -> str:
+    """Describes an error within the server's limit for a reason."""
+    return repr(error)[:500].encode(errors="replace")[:1024].decode(errors="ignore")
 
 
 def _is_limit(reason: object) -> bool:

@@ -155,3 +155,26 @@ func TestScriptsRepeatOnlyAPublishThatHadNoEffect(t *testing.T) {
 		h.expect(d, true, "published 3")
 	})
 }
+
+func TestScriptsReportAFailureAndFollowAMove(t *testing.T) {
+	t.Parallel()
+	forEachTopicScript(t, func(h topicScript) {
+		h.env = append(h.env, "MUSTER_KEYS="+h.memberURL)
+		h.publish("fail", "seek", "unwanted", "unwanted", "a")
+		for range 2 {
+			h.expect(h.run(h.agentURL, "subscribe", "c"), false, "")
+		}
+		const recorded = `"Attempts" : 2`
+		list := h.ctl("topic", "list", "-w", "fields")
+		if !strings.Contains(list, recorded) || !strings.Contains(list, "the handler failed") {
+			h.Fatalf("the failure is not listed:\n%s", list)
+		}
+		h.ctl("topic", "skip", "news", "c")
+
+		h.Log("a move overtakes the events that were already sent")
+		d := h.run(h.agentURL, "subscribe", "c")
+		d.Await(h.T, time.Minute, "got 5")
+		h.publish("stop")
+		h.expect(d, true, "got 2 7365656b 4, got 5 61 1, got 6 73746f70 4")
+	})
+}

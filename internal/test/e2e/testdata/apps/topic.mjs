@@ -8,6 +8,7 @@ client.stopOnSignal()
 /** @param {import('../../../../../sdk/node/muster.mjs').Message} message */
 async function handle({ seq, value }) {
   if (String(value) === 'fail') throw new MusterError(503, 'the handler failed')
+  if (String(value) === 'seek') await client.seek('news', args[0], (await client.skip('news', args[0], seq)) + 2)
   if (String(value) === 'stop') {
     client.stop()
     await client.publish('replies', "a stop does not end the handler's calls")

@@ -10,6 +10,8 @@ client.stop_on_signal()
 async def handle(message: muster.Message) -> None:
     if message.value == b"fail":
         raise ConnectionError("the handler failed")
+    if message.value == b"seek":
+        client.seek("news", sys.argv[2], client.skip("news", sys.argv[2], message.seq) + 2)
     if message.value == b"stop":
         client.stop()
         client.publish("replies", "a stop does not end the handler's calls")

@@ -83,7 +83,7 @@ func TestProblemsAppearInRoutesAndMetricsAndClear(t *testing.T) {
 			total += s.GetGauge().GetValue()
 		}
 	}
-	if series != 34 || total != 3 {
+	if series != 36 || total != 3 {
 		t.Errorf("muster_problems has %v series that add up to %v", series, total)
 	}
 

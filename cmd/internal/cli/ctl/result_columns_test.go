@@ -60,7 +60,10 @@ func sampleLists(name, prose string) map[string]columns.Table {
 		"queues": queuesResult{[]queueLine{{Name: decodedText(name), Ready: 1200, WaitingSeconds: new(75.0)}}},
 		"items":  entriesResult{[]itemLine{{ID: "17", Attempts: 3, Reason: prose, Value: []byte(name)}}},
 		"topics": topicsResult{[]topicLine{
-			{Name: decodedText(name), Messages: 40, Bytes: 4096, Last: 52, Cursors: []cursorLine{{"mailer", 50, 2}}},
+			{
+				Name: decodedText(name), Messages: 40, Bytes: 4096, Last: 52,
+				Cursors: []cursorLine{{Name: "mailer", Seq: 50, Lag: 2}},
+			},
 		}},
 		"group":    groupResult{Members: []groupMember{{Value: name, Key: "workers/694d8e9e05c52164", Joined: 7}}},
 		"quotas":   quotasResult{Quotas: []quotaRow{{name, 2048, new(int64(1 << 20)), 12, nil}}},

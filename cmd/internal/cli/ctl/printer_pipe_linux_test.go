@@ -177,6 +177,7 @@ func TestOnlyWhatAPipesReaderHasTakenIsAcknowledged(t *testing.T) {
 		"topic": {
 			"saves are shared":               testSavesAreShared,
 			"an idle reader is awaited once": testIdleReaderOfMessages,
+			"a move wins over a late save":   testMoveBehindPipe,
 		},
 	}
 	n := 0
@@ -265,6 +266,16 @@ func testIdleReaderOfMessages(r pipeRig) {
 	r.wantNext("d")
 }
 
+func testMoveBehindPipe(r pipeRig) {
+	r.add("a", "b", "c", "d")
+	p := r.pipe("topic subscribe --cursor c --count 2 " + r.name)
+	p.read("a\nb")
+	r.run("topic seek "+r.name+" c 4", "", 0, "")
+	p.read("\n")
+	p.wantExit(0)
+	r.wantNext("d")
+}
+
 // This test compacts the store, so it has its own.
 func TestAGapIsSavedWithoutAPipesReader(t *testing.T) {
 	cluster := mustertest.Start(t, 1)
@@ -281,7 +292,8 @@ func TestAGapIsSavedWithoutAPipesReader(t *testing.T) {
 	p.Close()
 	p.cmd.Wait()
 	c := r.start(r.args(true), "")
-	if c.wait(); !strings.Contains(p.stderr.String(), "2 messages") || c.out.String()+c.err.String() != "d\n" {
+	c.wait()
+	if !strings.Contains(p.stderr.String(), "2 messages") || c.out.String()+c.err.String() != "d\n" {
 		r.Errorf("the first run warns %q; the next prints %q and %q", p.stderr, c.out, c.err)
 	}
 }

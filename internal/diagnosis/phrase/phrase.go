@@ -66,15 +66,12 @@ func New(kind string, pairs ...any) Phrase {
 }
 
 func format(value any) string {
-	const longestValue, longestList = 80, 10
+	const longestList = 10
 	switch v := value.(type) {
 	case time.Time:
 		return v.UTC().Format(time.RFC3339)
 	case []byte:
-		if len(v) > longestValue {
-			return strconv.Quote(string(clip.Bytes(v, longestValue))) + "…"
-		}
-		return strconv.Quote(string(v))
+		return Quote(v)
 	case []string:
 		if len(v) > longestList {
 			return fmt.Sprintf("%s, … (%d)", strings.Join(v[:longestList], ", "), len(v))
@@ -82,6 +79,15 @@ func format(value any) string {
 		return strings.Join(v, ", ")
 	}
 	return fmt.Sprint(value)
+}
+
+// Quote formats a value in quotes, and shortens it if it is long.
+func Quote(value []byte) string {
+	const longest = 80
+	if len(value) > longest {
+		return strconv.Quote(string(clip.Bytes(value, longest))) + "…"
+	}
+	return strconv.Quote(string(value))
 }
 
 // Bytes formats a size in decimal units, as etcdctl does.

@@ -19,6 +19,7 @@ import (
 func electCommand(g *globals) *cobra.Command {
 	var listen bool
 	var ttl int
+	var limit waitLimit
 	cmd := &cobra.Command{
 		Use:   "elect NAME [VALUE] [-- COMMAND [ARG...]]",
 		Short: "Campaign in an election, run a command as its leader, or observe it",
@@ -29,13 +30,16 @@ With COMMAND, run it while leader. If the leadership is lost, stop COMMAND and c
 COMMAND exits by itself, resign and exit with its exit code. COMMAND gets the same environment,
 input and signals as under 'muster ctl lock', but a standby ignores SIGHUP.
 
+--timeout limits each campaign. The exit code is then 75 if another candidate still leads, and 1 if
+the cluster is unreachable.
+
 With COMMAND, VALUE defaults to the host's name. A single word after '--' is the VALUE if it begins
 with a dash, or if the program runs under the name etcdctl.`,
 		Example: `  muster ctl elect primary 10.0.0.7:8080
   muster ctl elect scheduler --ttl 10 -- ./scheduler
   muster ctl elect primary -l`,
 		RunE: g.runPrinting(getResult{}, func(ctx context.Context, v *invocation, args []string) error {
-			h := &holder{invocation: v, signals: signalPolicy{standby: true}}
+			h := &holder{invocation: v, signals: signalPolicy{standby: true}, limit: limit}
 			dash := v.cmd.ArgsLenAtDash()
 			if dash == 2 {
 				args, h.argv = args[:dash], args[dash:]
@@ -53,10 +57,13 @@ with a dash, or if the program runs under the name etcdctl.`,
 				return badArgs("no proposal argument but -l not set")
 			case len(args) == 2 && listen:
 				return badArgs("proposal given but -l is set")
+			case listen && limit.timeout != 0:
+				return badArgs("elect: --timeout limits a campaign, and cannot be combined with -l")
 			}
 			if listen {
 				return v.observe(ctx, args[0])
 			}
+			h.name, h.value = args[0], args[1]
 			return h.run(ctx, func(ctx context.Context, client *sdk.Client, hooks hold.Hooks) error {
 				return h.campaign(ctx, client, args[0], args[1], election.WithSessionKey(),
 					election.WithTTL(time.Duration(ttl)*time.Second), option.Internal[election.Option](hooks))
@@ -65,6 +72,7 @@ with a dash, or if the program runs under the name etcdctl.`,
 	}
 	cmd.Flags().BoolVarP(&listen, "listen", "l", false, "observe the election instead of campaigning")
 	cmd.Flags().IntVar(&ttl, "ttl", 60, "seconds until leadership is released if this process dies")
+	limit.register(cmd.Flags(), "to be elected")
 	return cmd
 }
 
@@ -81,6 +89,7 @@ func (h *holder) campaign(ctx context.Context, client *sdk.Client, name, value s
 		}
 		fmt.Fprintf(h.err, "Warning: %s; campaigning again\n", message(err))
 		h.used = false
+		h.limit.restart()
 		return err
 	}, opts...)
 	if h.used {

@@ -39,7 +39,7 @@ const (
 // exitDrift is the exit code of --check if the cluster differs from the file.
 const exitDrift = 10
 
-// exitLocked is the exit code of "lock --no-wait" if the lock is taken. It is EX_TEMPFAIL.
+// exitLocked is the exit code of --no-wait and --timeout if the lock is taken. It is EX_TEMPFAIL.
 const exitLocked = 75
 
 // A failure is an error with an exit code. Its text field matches etcdctl's message, and its hint

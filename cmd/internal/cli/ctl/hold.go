@@ -19,9 +19,14 @@ type holder struct {
 	argv    []string // the job, if any
 	noWait  bool     // fail during an outage
 	signals signalPolicy
+	limit   waitLimit
+	// name is set for a lock, an election or a semaphore, whose runs are recorded. value is what the
+	// recipe's clients accept in a waiter's key.
+	name, value string
 
-	used   bool  // the resource was acquired
-	result error // the result of its use
+	used     bool  // the resource was acquired
+	result   error // the result of its use
+	finished bool  // finishRun has released the resource
 }
 
 // run calls recipe, which must acquire the resource and pass it to h.use with the same context.
@@ -30,12 +35,13 @@ func (h *holder) run(ctx context.Context, recipe func(context.Context, *sdk.Clie
 	defer stop()
 	client, err := h.open(ctx)
 	if err == nil {
-		err = recipe(ctx, client, h.waitHooks(!h.noWait))
+		hooks := h.waitHooks(!h.noWait)
+		err = h.limit.run(ctx, client, h.name, func(ctx context.Context) error { return recipe(ctx, client, hooks) })
 	}
 	switch {
 	case !h.used:
 		return waitError(ctx, err)
-	case h.result != nil:
+	case h.result != nil, h.finished:
 		return h.result
 	}
 	return err // the recipe may have noticed a loss when it released the resource
@@ -56,6 +62,11 @@ func (h *holder) acquire(ctx context.Context, ttl int, wait func(context.Context
 
 // use runs the job. Without one, it prints the resource's key and blocks until ctx ends.
 func (h *holder) use(ctx context.Context, r held) error {
+	if !h.limit.stop() {
+		<-ctx.Done()
+		return context.Cause(ctx)
+	}
+
 	h.used = true
 	if len(h.argv) == 0 {
 		h.result = h.keep(ctx, r)
@@ -63,6 +74,9 @@ func (h *holder) use(ctx context.Context, r held) error {
 	}
 	job := h.job(h.argv, "ETCD_LOCK_KEY="+r.Key(), fmt.Sprint("ETCD_LOCK_REV=", r.Token().Revision), "MUSTER_LOCK_TOKEN="+r.Token().String())
 	_, h.result = h.supervise(ctx, r.Context(), job, h.signals)
+	if h.name != "" && !h.isEtcdctl() { // etcdctl writes no other key
+		h.finished = h.finishRun(ctx, r)
+	}
 	return h.result
 }
 
@@ -101,10 +115,13 @@ func (v *invocation) waitHooks(wait bool) hold.Hooks {
 			}
 			return again
 		},
-		NotRevoked: func(s *sdk.Session, err error) {
-			fmt.Fprintf(v.err, "Warning: lease %016x was not revoked (%s); it expires within %v\n", s.Lease(), message(err), s.TTL())
-		},
+		NotRevoked: v.warnNotRevoked,
 	}
+}
+
+func (v *invocation) warnNotRevoked(s *sdk.Session, err error) {
+	fmt.Fprintf(v.err, "Warning: lease %016x was not revoked (%s); it expires within %v\n",
+		s.Lease(), message(err), s.TTL())
 }
 
 func (v *invocation) warnWaiting(err error) {

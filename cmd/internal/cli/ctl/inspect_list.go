@@ -84,6 +84,7 @@ type holderLine struct {
 	Item  string          `json:"item,omitempty"`
 	Lease string          `json:"lease"`
 	Token int64           `json:"token"`
+	Value decodedText     `json:"value,omitempty"`
 	By    *explain.Writer `json:"by,omitempty"`
 }
 
@@ -129,8 +130,12 @@ func (r locksResult) table() (header []string, rows [][]string) {
 		if len(l.Holders) > 0 {
 			first = l.Holders[0]
 		}
+		holder := first.By.Client()
+		if l.Kind == "election" && first.Value != "" {
+			holder = explain.NameCandidate([]byte(first.Value), holder)
+		}
 		rows = append(rows, []string{
-			string(l.Name), l.Kind, decimal(l.HolderCount), decimal(l.WaiterCount), first.By.Client(), first.Lease,
+			string(l.Name), l.Kind, decimal(l.HolderCount), decimal(l.WaiterCount), holder, first.Lease,
 		})
 	}
 	return []string{"name", "kind", "holders", "waiters", "first holder", "lease"}, rows

@@ -29,6 +29,7 @@ func lockCommand(g *globals) *cobra.Command {
 	var ttl int
 	var noWait bool
 	var minHold time.Duration
+	var limit waitLimit
 	cmd := &cobra.Command{
 		Use:   "lock NAME [COMMAND [ARG...]]",
 		Short: "Hold a lock, or run a command under it",
@@ -37,8 +38,10 @@ Ctrl-C, or run COMMAND, hold the lock until it exits, and exit with its exit cod
 dies is removed from the wait queue after about 5 s, or after its TTL if it had only just begun to
 wait.
 
-With --no-wait, the exit code is 75 if the lock is taken. To run a cron job once although the hosts'
-clocks differ, use --min-hold: more than that difference, and well under the job's period.
+The exit code is 75 if the lock is taken with --no-wait, or is still taken after --timeout. It is 1
+if the cluster is then unreachable. To run a cron job once although the hosts' clocks differ, use
+--min-hold: more than that difference, and well under the job's period. 'muster ctl explain lock'
+shows the exit codes of past runs.
 
 COMMAND gets three environment variables. ETCD_LOCK_KEY is the lock's key. ETCD_LOCK_REV is a
 fencing token that increases with each holder: pass it to the protected resource, so that the
@@ -54,6 +57,7 @@ running.
 COMMAND inherits standard input. If it has flags, put '--' before it.`,
 		Example: `  muster ctl lock nightly
   muster ctl lock nightly -- backup.sh --full
+  muster ctl lock deploy --timeout 10m -- deploy.sh
   muster ctl lock nightly --min-hold 1m -- send-report
   muster ctl lock nightly --ttl 30 -- sh -c 'backup --fence $ETCD_LOCK_REV'`,
 		RunE: g.runPrinting(getResult{}, func(ctx context.Context, v *invocation, args []string) error {
@@ -66,7 +70,10 @@ COMMAND inherits standard input. If it has flags, put '--' before it.`,
 			if minHold > 0 && !v.cmd.Flags().Changed("ttl") {
 				ttl = cronTTL
 			}
-			h := &holder{invocation: v, argv: args[1:], noWait: noWait || minHold > 0}
+			h := &holder{invocation: v, argv: args[1:], noWait: noWait || minHold > 0, limit: limit, name: args[0]}
+			if h.noWait && limit.timeout != 0 {
+				return badArgs("lock: --timeout cannot be combined with --no-wait or --min-hold, which do not wait")
+			}
 			opts := []lock.Option{lock.WithSessionKey(), lock.WithTTL(time.Duration(ttl) * time.Second)}
 			if h.noWait {
 				opts = append(opts, lock.WithNoWait())
@@ -89,6 +96,7 @@ COMMAND inherits standard input. If it has flags, put '--' before it.`,
 	f := cmd.Flags()
 	f.IntVar(&ttl, "ttl", 10,
 		fmt.Sprintf("seconds until the lock is free again if this process dies; %d with --min-hold", cronTTL))
+	limit.register(f, "for the lock")
 	f.BoolVar(&noWait, "no-wait", false, "exit with code 75 if the lock is taken, and fail if the cluster is unreachable")
 	f.DurationVar(&minHold, "min-hold", 0, "keep the lock taken for this long after acquiring it, even if COMMAND ends sooner; implies --no-wait")
 	return cmd

@@ -11,6 +11,7 @@ import (
 
 func semaphoreCommand(g *globals) *cobra.Command {
 	var ttl, permits, take int
+	var limit waitLimit
 	cmd := &cobra.Command{
 		Use:   "semaphore NAME [COMMAND [ARG...]]",
 		Short: "Hold a semaphore permit, or run a command while holding one",
@@ -19,6 +20,9 @@ until Ctrl-C, or run COMMAND, hold the permit until it exits, and exit with its 
 
 --permits is the total number of permits, and must be the same for all clients. It defaults to the
 number stored in the key NAME. Write another number to that key to change it.
+
+The exit code is 75 if the permits are still taken after --timeout, and 1 if the cluster is then
+unreachable.
 
 As under 'muster ctl lock', COMMAND inherits standard input, finds the key and token in its
 environment, and gets SIGTERM and then SIGKILL if the lease cannot be renewed. If it has flags, put
@@ -29,7 +33,7 @@ environment, and gets SIGTERM and then SIGKILL if the lease cannot be renewed. I
 			if len(args) == 0 {
 				return badArgs("semaphore needs a name, optionally followed by a command")
 			}
-			h := &holder{invocation: v, argv: args[1:]}
+			h := &holder{invocation: v, argv: args[1:], limit: limit, name: args[0], value: "1"}
 			return h.acquire(ctx, ttl, func(ctx context.Context, s *sdk.Session) (held, error) {
 				return semaphore.New(s, args[0], permits).Acquire(ctx, take)
 			})
@@ -38,5 +42,6 @@ environment, and gets SIGTERM and then SIGKILL if the lease cannot be renewed. I
 	cmd.Flags().IntVar(&permits, "permits", 0, "total number of permits (0: use the number stored for the existing semaphore)")
 	cmd.Flags().IntVar(&take, "take", 1, "number of permits to acquire")
 	cmd.Flags().IntVar(&ttl, "ttl", 10, "seconds until the permits are released if this process dies")
+	limit.register(cmd.Flags(), "for the permits")
 	return cmd
 }

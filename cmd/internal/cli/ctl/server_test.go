@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
@@ -31,9 +33,15 @@ type running struct {
 
 func start(t *testing.T, endpoint string, in io.Reader, args ...string) *running {
 	t.Helper()
+	return startCommand(t, Etcdctl(), endpoint, in, args...)
+}
+
+func startCommand(t *testing.T, cmd *cobra.Command, endpoint string, in io.Reader, args ...string) *running {
+	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	r := &running{t: t, interrupt: cancel, out: newScreen(), err: newScreen(), code: make(chan int, 1)}
-	go func() { r.code <- execute(ctx, append([]string{"--endpoints", endpoint}, args...), in, r.out, r.err) }()
+	args = append([]string{"--endpoints", endpoint}, args...)
+	go func() { r.code <- executeCommand(ctx, cmd, args, in, r.out, r.err) }()
 	t.Cleanup(cancel)
 	return r
 }

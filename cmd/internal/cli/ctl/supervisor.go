@@ -39,6 +39,9 @@ const (
 // errNotStarted is the cause of the failure of a command that could not be started.
 var errNotStarted = errors.New("the command could not be started")
 
+// errJobFailed is the cause of a failure whose code is the exit code of the command.
+var errJobFailed = errors.New("the command failed")
+
 // job returns the command for argv. It inherits ctl's streams, and its environment with vars added.
 func (v *invocation) job(argv []string, vars ...string) *exec.Cmd {
 	cmd := exec.Command(argv[0], argv[1:]...)
@@ -265,5 +268,5 @@ func (s *supervisor) result() error {
 	if s.session != nil {
 		hint += "; the lock, semaphore permit or queue item acquired for it was released"
 	}
-	return &failure{code: s.exit.Code, text: s.exit.String(), hint: hint}
+	return &failure{code: s.exit.Code, text: s.exit.String(), hint: hint, cause: errJobFailed}
 }

@@ -28,17 +28,25 @@ type jobRig struct {
 
 // start starts ctl with the words of args and, if there is one, a shell script as the command.
 func (r jobRig) start(args, script string) *running {
+	return start(r.T, r.endpoint, strings.NewReader(""), jobWords(args, script)...)
+}
+
+func jobWords(args, script string) []string {
 	words := strings.Fields(args)
 	if script != "" {
 		words = append(words, "--", "sh", "-c", script)
 	}
-	return start(r.T, r.endpoint, strings.NewReader(""), words...)
+	return words
 }
 
 // run runs ctl, and checks its exit code and that its output contains want.
 func (r jobRig) run(args, script string, code int, want string) {
 	r.Helper()
-	c := r.start(args, script)
+	r.expect(r.start(args, script), args, code, want)
+}
+
+func (r jobRig) expect(c *running, args string, code int, want string) {
+	r.Helper()
 	if got := c.wait(); got != code || !strings.Contains(c.out.String()+c.err.String(), want) {
 		r.Errorf("%s: exit code %d with %q and %q; want %d and %q", args, got, c.out, c.err, code, want)
 	}

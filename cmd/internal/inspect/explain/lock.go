@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/keyspace"
 )
 
@@ -18,6 +19,8 @@ type lockBuilder struct {
 	*builder
 	queue *WaitQueue
 	loss  *Event // the most recent loss or release of the lock
+	// semaphore is set if the name has a limit in the end. Its first waiters arrive before that.
+	semaphore bool
 }
 
 // Lock returns the timeline of a lock, an election or a semaphore. The only error is [ErrLongLine].
@@ -29,6 +32,7 @@ func Lock(src Source, name string) (Timeline, error) {
 	s.collect(s.At, WaitQueueKeys(name), nil)
 	if limit := interval.Point([]byte(name)); s.Readable(limit) && intValue(s.At.Get([]byte(name))) > 0 {
 		s.collect(s.At, limit, nil)
+		s.semaphore = true
 	}
 	var err error
 	if s.queue, err = ReadWaitQueue(s.moment(s.floor), name, s.Readable); err != nil {
@@ -48,15 +52,34 @@ func Lock(src Source, name string) (Timeline, error) {
 
 // The holder method returns a name for the client that owns a wait queue entry. If the client's
 // address is not enough to tell it from other clients on the same host, the result is the entry's
-// key.
+// key. The name of a candidate in an election begins with its value.
 func (s *lockBuilder) holder(place mvcc.Record) string {
-	if s.queue.IsNested(place) {
-		return string(place.Key())
+	name := string(place.Key())
+	if _, ok := IsWaiterRecord(place); !ok || s.queue.IsNested(place) {
+		return name
 	}
-	if _, ok := IsWaiterRecord(place); !ok || parseAddress(s.memory.Writes[place.CreateRevision()].Address).Port() == 0 {
-		return string(place.Key())
+
+	if parseAddress(s.memory.Writes[place.CreateRevision()].Address).Port() != 0 {
+		name = cmp.Or(s.memory.Writer(place.CreateRevision()).Client(), name)
 	}
-	return cmp.Or(s.memory.Writer(place.CreateRevision()).Client(), string(place.Key()))
+	if len(place.Value()) == 0 || (s.semaphore && intValue(place) > 0) {
+		return name
+	}
+	return NameCandidate(place.Value(), name)
+}
+
+// NameCandidate names a candidate in an election by its value and, if that is known, its client.
+func NameCandidate(value []byte, client string) string {
+	if client == "" {
+		return phrase.Quote(value)
+	}
+	return phrase.Quote(value) + " (" + client + ")"
+}
+
+// isTimer reports whether a key only keeps the lock taken for "ctl lock --min-hold". No process is
+// behind it, and its lease is meant to expire.
+func isTimer(place mvcc.Record) bool {
+	return bytes.HasSuffix(place.Key(), []byte(keyspace.TimerNonce))
 }
 
 // replay applies the changes of one revision.
@@ -71,16 +94,20 @@ func (s *lockBuilder) replay(changes []change) {
 		switch {
 		case c.key() == l.Name:
 			l.Limit = intValue(c.now)
+		case c.deleted() && isTimer(c.now):
+			if held[c.key()] {
+				s.Events = append(s.Events, s.timerEnd(c))
+			}
 		case c.deleted() && held[c.key()]:
 			e := s.releaseEvent(c)
 			s.Events, s.loss = append(s.Events, e), &e
-		case strings.HasSuffix(c.key(), keyspace.OverrunNonce): // not a waiter
+		case strings.HasSuffix(c.key(), keyspace.OverrunNonce), isExitMarker(c.key()): // not a waiter
 		case c.deleted():
 			s.Events = append(s.Events, s.departure(c))
 		case c.old == nil:
 			l.Places = append(l.Places, c.now)
 		case !bytes.Equal(c.old.Value(), c.now.Value()):
-			e := s.event(rev, info, "lock.proclaimed", "holder", s.holder(c.now), "value", c.now.Value())
+			e := s.event(rev, info, "lock.proclaimed", "holder", s.holder(c.old), "value", c.now.Value())
 			s.Events = append(s.Events, e.withDiff(c.old.Value(), c.now.Value()))
 		}
 	}
@@ -95,16 +122,27 @@ func (s *lockBuilder) replay(changes []change) {
 		switch arrived := p.CreateRevision() == rev; {
 		case i < holders && !held[string(p.Key())]:
 			e := s.event(rev, good, "lock.acquired", "holder", s.holder(p), "token", p.CreateRevision())
+			if isTimer(p) {
+				e = s.event(rev, info, "lock.min_hold_began")
+			}
 			if !arrived {
 				// The waiter got the lock through the previous holder's write, so do not show that
 				// write's author.
 				e.By = nil
 			}
 			s.Events = append(s.Events, e)
-		case arrived:
+		case arrived && !isTimer(p):
 			s.Events = append(s.Events, s.event(rev, info, "lock.queued", "holder", s.holder(p), "ahead", i))
 		}
 	}
+}
+
+// timerEnd returns the event for the deletion of a timer that kept the lock taken.
+func (s *lockBuilder) timerEnd(c change) Event {
+	if how := s.how(c); how == journal.Expire || how == journal.Unknown {
+		return s.event(c.rev(), info, "lock.min_hold_ended")
+	}
+	return s.event(c.rev(), info, "lock.min_hold_removed")
 }
 
 // departure returns the event for the deletion of a waiter's key.
@@ -120,6 +158,16 @@ func (s *lockBuilder) departure(c change) Event {
 // releaseEvent returns the event for the deletion of a holder's key.
 func (s *lockBuilder) releaseEvent(c change) Event {
 	took, ended, holder := s.memory.Writes[c.old.CreateRevision()], s.memory.Writes[c.rev()], s.holder(c.old)
+	if code, ok := readExitCode(s.moment(c.rev()-1), c.key()); ok {
+		level, kind := good, "lock.finished"
+		if code != 0 {
+			level = warn
+		}
+		if ended.How == journal.Expire {
+			level, kind = warn, "lock.finished_unreleased"
+		}
+		return s.event(c.rev(), level, kind, "holder", holder, "code", code)
+	}
 	if ended.How == journal.Expire {
 		return s.expiry(c, "lock.expired", "holder", holder)
 	}
@@ -200,8 +248,15 @@ func parseAddress(s string) netip.AddrPort {
 
 func (s *lockBuilder) summarise() {
 	l, holders := s.queue, s.queue.Holders()
+	waiters := len(slices.DeleteFunc(slices.Clone(l.Places[holders:]), isTimer))
+	if holders > 0 && isTimer(l.Places[0]) {
+		s.addFinding(s.loss, "lock.min_hold", "name", l.Name, "waiters", waiters)
+		return
+	}
+
 	for _, p := range l.Places[:min(holders, s.Limit)] {
-		s.addFinding(nil, "lock.held", "name", l.Name, "holder", s.holder(p), "token", p.CreateRevision(), "waiters", len(l.Places)-holders)
+		s.addFinding(nil, "lock.held",
+			"name", l.Name, "holder", s.holder(p), "token", p.CreateRevision(), "waiters", waiters)
 	}
 	switch {
 	case holders == 0 && len(s.Events) == 0 && !s.cut:

@@ -62,7 +62,7 @@ type WaitQueue struct {
 	// Overrun is set if the holder is a job of "ctl lock --min-hold" that has outlasted that time.
 	Overrun bool
 
-	markers int64 // keys that are left out of Places; see keyspace.OverrunNonce
+	markers int64 // keys that are left out of Places; see keyspace.OverrunNonce and ExitMarker
 }
 
 // WaitQueueKeys returns the key range of the named wait queue.
@@ -80,6 +80,7 @@ func ReadWaitQueue(at *mvcc.Moment, name string, readable func(interval.Range) b
 		l.Limit = intValue(at.Get([]byte(name)))
 	}
 	l.dropOverrunMarker()
+	l.dropExitMarkers()
 	return l, nil
 }
 

@@ -28,7 +28,9 @@ func (r *rig) setQuota(prefix string, bytes, keys int64) error {
 // to "h".
 var quotaTestKeys = [][]string{
 	{"a", "a/1", "a/2", "a/3", "b/1", "b/2", "c", "\xff\xff1"},
-	{"a/dead/1", "a/held/time/1", "a/held/work/1", "a/items/1", "a/marks/1", "a/ready/1", "a/ready/2", "b/ready/1"},
+	{
+		"a/dead/1", "a/held/time/1", "a/held/work/1", "a/items/1", "a/marks/1", "a/marks/paused", "a/ready/1", "b/ready/1",
+	},
 	{
 		"/muster/far/dc/cursor", "/muster/v1/health/a", "/muster/v1/health/b", "/muster/v1/held/a/1", "/muster/v1/inst/a",
 		"/muster/v1/inst/b", "/muster/v1/ovr-node/n", "/muster/v1/ovr/a",

@@ -67,6 +67,31 @@ func TestConsumersUseTheirShareOfTheReserveAfterAnUpgrade(t *testing.T) {
 	})
 }
 
+func TestAPauseUsesTheReserveAfterAnUpgrade(t *testing.T) {
+	const key = "mail/marks/paused"
+	runScript(t, 5, func(s *fullStore) {
+		s.put("fill", smallQuota-1<<10, nil)
+		s.put("more", 4<<10, machine.ErrNoSpace)
+		s.txn(8, machine.ErrNoSpace, key)
+		for _, m := range s.members {
+			m.runAs(machine.Latest)
+		}
+		s.converge(machine.Latest)
+		for range 7 { // consumers use up their share
+			s.txn(largeValue, nil, claimKey)
+		}
+		s.txn(largeValue, machine.ErrNoSpace, claimKey)
+		for range 10 {
+			s.txn(7<<10, nil, key)
+		}
+		s.txn(8<<10, machine.ErrNoSpace, key)
+		s.txn(8, machine.ErrNoSpace, "mail/paused")
+		s.txn(8, machine.ErrNoSpace, key, "mail/other")
+		s.restart(s.members...)
+		s.txn(8, nil, key)
+	})
+}
+
 func TestATimerEndsOnTimeAlthoughLeadersCrash(t *testing.T) {
 	runScript(t, machine.Latest, func(s *fullStore) {
 		const id, ttl, crashes = 0xab, 60, 3

@@ -129,7 +129,7 @@ may write until its share of the reserve is in use.
 
 | Class | Share | Writes |
 |---|---|---|
-%s | overrides, their notes and their leases |
+%s | overrides, their notes and their leases, and the pauses of queues |
 %s | health, changes to existing instances and hosts, and the cursors and locks of links |
 %s | the leader's records of lost hosts, vanished services and freed Consul locks |
 %s | the writes that drain a queue |

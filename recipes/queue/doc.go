@@ -10,13 +10,21 @@
 // [Work] is a complete worker pool. For more control, [Queue.Join] the queue with a session, and
 // call [Consumer.Claim], [Item.Ack] and [Item.Nack].
 //
+// An operator can list every item with [Queue.Items], delete one with [Queue.Cancel], end its delay
+// with [Queue.Expedite], and stop all deliveries with [Queue.Pause]. A handler that returns a
+// [Permanent] error makes its item a dead letter at once.
+//
 // # Guarantees
 //
-// An item is delivered until it is acked, and never afterwards. A claim belongs to its consumer's
-// session. If the session ends, the attempt is counted and the item goes to another consumer. After
-// [WithMaxAttempts] attempts, the item becomes a dead letter, which is kept with its last failure
-// reason until it is replayed or dropped. Make the work idempotent, or write its result to the
-// store in a transaction with [Item.Guard].
+// An item is delivered until it is acked or canceled, and never afterwards. A claim belongs to its
+// consumer's session. If the session ends, the attempt is counted and the item goes to another
+// consumer. After [WithMaxAttempts] attempts, the item becomes a dead letter, which is kept with its
+// last failure reason until it is replayed or dropped. Make the work idempotent, or write its result
+// to the store in a transaction with [Item.Guard].
+//
+// No item is claimed between the return of Pause and the call of [Queue.Unpause], although one that
+// was claimed just before may still be on its way to its worker. Consumers and members of release
+// 0.9.0 ignore a pause.
 //
 // A delayed item is never delivered early. Delays use the server's lease clock, not the clients'
 // clocks. The item becomes ready within about two seconds after it is due, and no sooner than the
@@ -65,6 +73,8 @@
 //	ready/ID         an item that can be claimed; IDs sort in delivery order
 //	held/MARKER/ID   a claimed or delayed item, held until marks/MARKER is deleted
 //	marks/MARKER     a lease marker, on a consumer's lease or on one that ends with a delay
+//	marks/paused     exists while the queue is paused
+//	marks/withdrawn/ counts the items that were canceled or expedited, for each running delay
 //	present/MARKER   on the consumer's second, 5 s lease, like its keys under waiting/ and keepers/
 //	waiting/MARKER/N a wait slot: the consumer is waiting for an item
 //	dead/ID          a dead letter
@@ -76,6 +86,10 @@
 // lease marker was deleted. Each transaction is conditional, so concurrent dispatchers are
 // harmless. An item for an idle consumer is only an offer until the consumer accepts it, and is
 // withdrawn when present/MARKER is deleted.
+//
+// Every transaction that claims, offers or accepts an item, or writes a wait slot, has the condition
+// that marks/paused does not exist. A consumer that fails on it watches that key instead of waiting
+// at a slot.
 //
 // A queue may have no dispatcher, so Join and TryClaim also requeue items. To find the due ones
 // among many delayed items, they compare counts of items and markers, and read keys only where the

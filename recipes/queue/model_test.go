@@ -106,6 +106,7 @@ type model struct {
 	claims  []*claimed   // claims that were neither acked nor nacked
 	dedup   map[string]firstPut
 	workers [3]*worker
+	paused  bool
 }
 
 // in returns the jobs in the given states, in delivery order.
@@ -170,7 +171,7 @@ func (m *model) put(s modeltest.Step) error {
 // "at" is the start time of the step in which the claim was made.
 func (m *model) took(w *worker, item *queue.Item, at time.Time, among []*job) error {
 	i := slices.IndexFunc(among, func(j *job) bool { return j.id == item.ID })
-	if i < 0 {
+	if i < 0 || m.paused {
 		return fmt.Errorf("%.3s was claimed out of turn", item.Value)
 	}
 	j := among[i]
@@ -185,7 +186,8 @@ func (m *model) took(w *worker, item *queue.Item, at time.Time, among []*job) er
 
 func (m *model) tryClaim(w *worker, n int) error {
 	items, err := w.TryClaim(m.t.Context(), n)
-	err = errors.Join(err, same("nothing was claimed", len(items) == 0, len(m.in("ready")) == 0), same("too many were claimed", len(items) > n, false))
+	err = errors.Join(err, same("nothing was claimed", len(items) == 0, m.paused || len(m.in("ready")) == 0),
+		same("too many were claimed", len(items) > n, false))
 	for _, item := range items {
 		among := m.in("ready")
 		if w.strict {
@@ -218,6 +220,11 @@ func (m *model) settle(s modeltest.Step) error {
 		m.h.Logf("attempt %d at %.3s is acked", c.Attempt, c.Value)
 		j.place = "gone"
 		return is("the ack", c.Ack(ctx), want)
+	}
+	if s[3]%8 == 2 {
+		m.h.Logf("attempt %d at %.3s fails for good", c.Attempt, c.Value)
+		j.place, j.reason = "dead", "never"
+		return c.Fail(ctx, "never")
 	}
 	delay := time.Duration(s[3]%2) * delayTime
 	m.h.Logf("attempt %d at %.3s is nacked for %v", c.Attempt, c.Value, delay)
@@ -268,6 +275,44 @@ func (m *model) removeDead(q *queue.Queue, replay, all bool) error {
 	return errors.Join(err, same("the number of dead letters", n, len(dead)))
 }
 
+// steer cancels or expedites a recent item, which may be gone. It prefers a delayed one.
+func (m *model) steer(q *queue.Queue, s modeltest.Step) error {
+	among := m.in("delayed")
+	if len(among) == 0 || s[1]%2 == 0 {
+		among = m.jobs[max(0, len(m.jobs)-4):]
+	}
+	j := among[int(s[1]/2)%len(among)]
+	state, do, want := stateOf[j.place], q.Cancel, error(nil)
+	switch expedite := s[2]%3 == 0; {
+	case expedite && j.place == "delayed":
+		do, j.place = q.Expedite, "ready"
+	case expedite:
+		do = q.Expedite
+	case j.place == "working":
+		want = queue.ErrClaimed
+	default:
+		j.place = "gone"
+	}
+
+	m.h.Logf("%.3s is steered from %s to %s", j.value, state, j.place)
+	found, err := do(m.t.Context(), j.id)
+	return errors.Join(is("the change", err, want), same("the state", found[j.id], state))
+}
+
+var stateOf = map[string]queue.State{
+	"ready": queue.StateReady, "delayed": queue.StateDelayed, "working": queue.StateClaimed, "dead": queue.StateDead,
+}
+
+func (m *model) togglePause(q *queue.Queue) error {
+	m.paused = !m.paused
+	m.h.Logf("the queue is paused: %t", m.paused)
+	if m.paused {
+		return q.Pause(m.t.Context(), "ann", "migration")
+	}
+	wasPaused, err := q.Unpause(m.t.Context())
+	return errors.Join(err, same("it was paused", wasPaused, true))
+}
+
 func (m *model) step(s modeltest.Step) error {
 	if fault := s[0] / 16; fault < 6 {
 		m.h.Logf("the next write loses its %s", []string{"request", "answer"}[fault%2])
@@ -275,6 +320,12 @@ func (m *model) step(s modeltest.Step) error {
 	}
 	i := int(s[1]) % len(m.workers)
 	switch w, op := m.workers[i], s[0]%16; {
+	case s[3] >= 248, m.paused && s[3] >= 192:
+		q, _ := m.open(s)
+		return m.togglePause(q)
+	case s[3] >= 224 && len(m.jobs) > 0:
+		q, _ := m.open(s)
+		return m.steer(q, s)
 	case op < 4:
 		return m.put(s)
 	case op < 6:
@@ -337,11 +388,16 @@ func (m *model) check() error {
 		oldest = max(oldest, time.Since(j.put))
 	}
 	err = errors.Join(err, same("the oldest has its age", (stats.Oldest-oldest).Abs() < moment, true))
-	stats.Oldest = 0
+	err = errors.Join(err, same("the queue is paused", stats.Pause != nil, m.paused), m.checkDelays())
+	for place, state := range stateOf {
+		err = errors.Join(err, m.listed(place, m.seen.Items(ctx, "", state)))
+	}
+	stats.Oldest, stats.Pause = 0, nil
 	err = errors.Join(err, m.listed("ready", m.seen.Peek(ctx)), m.listed("dead", m.seen.Dead(ctx)), same("the counts", stats,
 		queue.Stats{Ready: count("ready"), Working: count("working"), Delayed: count("delayed"), Dead: count("dead"), Consumers: int64(len(m.workers))}))
 	for _, w := range m.workers {
-		err = errors.Join(err, same("a worker waits beside a ready item", w.waiting != nil && count("ready") > 0, false))
+		idle := w.waiting != nil && !m.paused
+		err = errors.Join(err, same("a worker waits beside a ready item", idle && count("ready") > 0, false))
 	}
 	for _, c := range m.claims {
 		err = errors.Join(err, same(fmt.Sprintf("the context of attempt %d at %.3s lives", c.Attempt, c.Value), c.Context().Err() == nil, c.holds()))
@@ -349,7 +405,27 @@ func (m *model) check() error {
 	return err
 }
 
-// leftovers looks for keys of items that were acked or dropped.
+// checkDelays checks the counts by which consumers rule out that an item is due.
+func (m *model) checkDelays() error {
+	all, err := m.client.Get(m.t.Context(), "jobs/", sdk.WithPrefix(), sdk.WithKeysOnly())
+	for _, marker := range all.KVs {
+		name, isDelay := strings.CutPrefix(marker.Key, "jobs/marks/time/")
+		items, least := int64(0), marker.Version
+		for _, kv := range all.KVs {
+			if strings.HasPrefix(kv.Key, "jobs/held/time/"+name+"/") {
+				items++
+			} else if strings.HasPrefix(kv.Key, "jobs/marks/withdrawn/time/"+name+"/") {
+				least -= kv.Version
+			}
+		}
+		if isDelay && items < max(1, least) {
+			return fmt.Errorf("the delay %s has %d items, but its keys promise %d", name, items, max(1, least))
+		}
+	}
+	return err
+}
+
+// leftovers looks for keys of items that were acked, dropped or canceled.
 func (m *model) leftovers() error {
 	all, err := m.client.Get(m.t.Context(), "\x00", sdk.WithRange("\x00"), sdk.WithKeysOnly())
 	if err != nil {

@@ -29,7 +29,8 @@ func (r *rig) setQuota(prefix string, bytes, keys int64) error {
 var quotaTestKeys = [][]string{
 	{"a", "a/1", "a/2", "a/3", "b/1", "b/2", "c", "\xff\xff1"},
 	{
-		"a/dead/1", "a/held/time/1", "a/held/work/1", "a/items/1", "a/marks/1", "a/marks/paused", "a/ready/1", "b/ready/1",
+		"a/dead/1", "a/held/time/1", "a/held/work/1", "a/items/1", "a/marks/1", "a/marks/paused",
+		"a/ready/1", "b/ready/1",
 	},
 	{
 		"/muster/far/dc/cursor", "/muster/v1/health/a", "/muster/v1/health/b", "/muster/v1/held/a/1", "/muster/v1/inst/a",
@@ -72,6 +73,10 @@ func TestPrefixQuotasFollowTheSpecAcrossCheckpoints(t *testing.T) {
 	prefixes := []string{"a/", "a/", "b/", "a", "\xff\xff", "/muster/", "/muster/v1/", "/muster/v1/health/"}
 	for seed := range uint64(120) {
 		p := newPair(t)
+		raise := machine.Command{Kind: machine.RaiseLevel, Body: machine.EncodeRaiseLevel(machine.Latest)}
+		p.index++
+		must.Do(t, p.m.Apply(p.index, 1, raise.AppendTo(nil), false).Err)
+		p.m.EndEntry(p.index, 1)
 		g := &gen{rng: rand.New(rand.NewPCG(seed, 9)), rev: p.s.Rev}
 		for step := range 300 {
 			if g.oneIn(12) {

@@ -88,7 +88,7 @@ func (q *Queue) locate(ctx context.Context, ids []string) (keys []string, err er
 		item, exists := r[3*i].First()
 		if kvs := slices.Concat(r[3*i+1].KVs, r[3*i+2].KVs); len(kvs) > 0 {
 			keys = append(keys, kvs[0].Key)
-		} else if exists && item.Lease == 0 { // a key with a lease is a tombstone; see resolvePut
+		} else if exists {
 			puts[id] = item.CreateRevision
 		}
 	}
@@ -228,7 +228,9 @@ func (q *Queue) withdrawals(marker string) string { return q.key(withdrawn, mark
 func (q *Queue) withdraw(marker, counter sdk.KV, n int64) sdk.Txn {
 	key := q.withdrawals(marker.Key[len(q.key(marks)):])
 	// Whatever changes n writes one of these two keys.
-	t := sdk.Txn{If: []sdk.Cmp{sdk.CmpMod(marker.Key, "=", marker.ModRevision), sdk.CmpMod(key, "=", counter.ModRevision)}}
+	t := sdk.Txn{
+		If: []sdk.Cmp{sdk.CmpMod(marker.Key, "=", marker.ModRevision), sdk.CmpMod(key, "=", counter.ModRevision)},
+	}
 	if n == 1 {
 		// The lease stays, because a producer may be about to use it.
 		t.Then = []sdk.Op{sdk.OpDelete(marker.Key), sdk.OpDelete(key)}

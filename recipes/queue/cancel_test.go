@@ -46,6 +46,27 @@ func (r *rig) inEveryState() []string {
 	return append(ids, r.putLater("d")...)
 }
 
+// steered uses each of an operator's calls on a real server.
+func steered(t *testing.T, c *sdk.Client) {
+	ctx, q := t.Context(), queue.New(c, "steered")
+	later := queue.Message{Delay: time.Hour}
+	ids := put(t, q, later, later, later)
+	must.Do(t, q.Pause(ctx, "ann", ""))
+	must.Get(q.Cancel(ctx, ids[0]))
+	must.Get(q.Expedite(ctx, ids[1]))
+
+	w := join(t, q, recipetest.Session(t, c))
+	must.Do(t, same("claims during the pause", len(must.Get(w.TryClaim(ctx, 1))), 0))
+	must.Get(q.Unpause(ctx))
+	must.Do(t, claim(t, w).Fail(ctx, "never"))
+
+	var got string
+	for e, err := range q.Items(ctx, "") {
+		got += fmt.Sprintln(must.Get(e, err).ID, e.State, time.Until(e.Due) > time.Minute)
+	}
+	must.Do(t, same("the items", got, ids[1]+" dead false\n"+ids[2]+" delayed true\n"))
+}
+
 func TestOnlyAClaimedItemCannotBeCanceled(t *testing.T) {
 	run(t, "and the others leave no key", func(r *rig) {
 		ids := r.inEveryState()

@@ -135,6 +135,9 @@ func (q *Queue) currentRevision(ctx context.Context) (int64, error) {
 	return r.Header.Revision, err
 }
 
+// recordsPerPage limits a read of markers or of claims, whose values are short.
+const recordsPerPage = 1000
+
 // A snapshot reads the store at one revision.
 type snapshot struct {
 	client *sdk.Client
@@ -143,14 +146,14 @@ type snapshot struct {
 }
 
 func (s *snapshot) store(ctx context.Context) queueitem.Store {
-	return func(prefix string, values bool) queueitem.Folder { return s.folder(ctx, prefix, values) }
+	return func(prefix string, whole bool) queueitem.Folder { return s.folder(ctx, prefix, whole) }
 }
 
 // folder returns a reader of the keys under prefix, which keeps the page that it read last.
-func (s *snapshot) folder(ctx context.Context, prefix string, values bool) queueitem.Folder {
+func (s *snapshot) folder(ctx context.Context, prefix string, whole bool) queueitem.Folder {
 	all := spanOf(prefix)
-	opts := []sdk.Option{sdk.WithRange(all.end), sdk.WithRev(s.rev), sdk.WithLimit(bulkLen)}
-	if !values {
+	opts := []sdk.Option{sdk.WithRange(all.end), sdk.WithRev(s.rev), sdk.WithLimit(recordsPerPage)}
+	if !whole {
 		opts = append(opts[:2], sdk.WithLimit(keysPerPage), sdk.WithKeysOnly())
 	}
 
@@ -162,7 +165,8 @@ func (s *snapshot) folder(ctx context.Context, prefix string, values bool) queue
 				if start >= pageEnd {
 					var r sdk.GetResult
 					r, s.err = s.client.Get(ctx, start, opts...)
-					if page, pageEnd = r.KVs, all.end; r.More {
+					page, pageEnd = r.KVs, all.end
+					if r.More {
 						pageEnd = page[len(page)-1].Key + "\x00"
 					}
 				}

@@ -40,6 +40,7 @@ func TestQueue(t *testing.T) {
 			{"the items of dead consumers are requeued", lost},
 			{"an item that takes too long is taken away", overdue},
 			{"Close releases items without counting an attempt", closing},
+			{"items can be listed, canceled, expedited and paused", steered},
 			{"a waiter that gives up takes nothing with it", givingUp},
 		} {
 			together.Go(func() { t.Run(tc.name, func(t *testing.T) { tc.test(t, c) }) })

@@ -174,6 +174,43 @@ func TestADeletedQueueComesBackForItsIdleWorkers(t *testing.T) {
 	})
 }
 
+func TestGoingBackRestoresAPauseButEndsNone(t *testing.T) {
+	eachWayBack(t, func(r *rig, mark func() func() *Plan) {
+		q, ctx := queue.New(r.client, "/app/q"), r.t.Context()
+		r.enqueue("/app/q", 0, "a")
+		toRunning := mark()
+		must.Do(r.t, q.Pause(ctx, "ann", "migration"))
+		toPaused := mark()
+		got := r.work("/app/q")
+		toRunning()
+		r.expectItems(got, time.Second)
+
+		r.clear("/app/")
+		toPaused()
+		r.expectItems(got, 5*time.Second)
+		must.Get(q.Unpause(ctx))
+		r.expectItems(got, time.Second, "a")
+	})
+}
+
+func TestAnUndoWritesADelaysMarkerOnlyWithItsItem(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		q, ctx := queue.New(r.client, "/q"), t.Context()
+		ids := must.Get(q.Put(ctx, queue.Message{Delay: time.Hour}))
+		rev, whole := r.rev(), r.values("/q/", 0)
+		must.Get(q.Cancel(ctx, ids...))
+		r.undo("/q/", rev)
+		r.expect("/q/", whole)
+		if kv, _ := must.Get(r.client.Get(ctx, "/q/marks/", sdk.WithPrefix())).First(); kv.Version != 1 {
+			t.Errorf("the marker of one item was written %d times", kv.Version)
+		}
+
+		must.Get(q.Expedite(ctx, ids...))
+		r.undo("/q/", rev)
+		r.expect("/q/marks/", nil)
+	})
+}
+
 func TestAPartOfAQueueComesBackOnlyIfItCompletesItems(t *testing.T) {
 	withRig(t, func(_ *testing.T, r *rig) {
 		r.enqueue("/q", 0, "a")
@@ -451,7 +488,8 @@ func TestAnUndoOfLiveRecordsCanStopAtAnyStep(t *testing.T) {
 func TestEveryLeasedKeyOfAQueueIsLocal(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		got := r.work("/q")
-		r.enqueue("/q", time.Hour, "delayed")
+		q, later := queue.New(r.client, "/q"), queue.Message{Delay: time.Hour}
+		must.Get(q.Cancel(t.Context(), must.Get(q.Put(t.Context(), later, later))[0]))
 		r.enqueue("/q", 0, "a")
 		r.expectItems(got, 500*time.Millisecond, "a")
 		res, err := r.client.Get(t.Context(), "/q/", sdk.WithPrefix())

@@ -25,9 +25,9 @@ const (
 // lease, and sorts after the marker because members recognize a delay by its lease's first key.
 const Withdrawn = "marks/withdrawn/"
 
-// A Store is one revision of the keys. It returns a Folder for the keys that have the prefix. Their
-// values may be omitted unless the argument values is true.
-type Store func(prefix string, values bool) Folder
+// A Store is one revision of the keys. It returns a Folder for the keys that have the prefix. Unless
+// the argument whole is true, it may omit their values and, as etcd does, their leases.
+type Store func(prefix string, whole bool) Folder
 
 // A Folder yields its keys from start up to, but not including, end. Its caller asks for ranges in
 // ascending order, so one read can serve many calls.
@@ -139,9 +139,9 @@ func (f *finder) addFolder(keys Folder, dir string, p Place) {
 }
 
 // all yields the keys under the queue's given prefix.
-func (f *finder) all(dir string, values bool) iter.Seq[sdk.KV] {
+func (f *finder) all(dir string, whole bool) iter.Seq[sdk.KV] {
 	dir = f.prefix + dir
-	return f.store(dir, values)(dir, sdk.PrefixEnd(dir))
+	return f.store(dir, whole)(dir, sdk.PrefixEnd(dir))
 }
 
 // addDelayed adds the items under held/time/. Those between the folders of the markers are due.
@@ -157,7 +157,7 @@ func (f *finder) addDelayed() {
 		}
 	}
 
-	for marker := range f.all("marks/time/", false) {
+	for marker := range f.all("marks/time/", true) {
 		folder := dir + marker.Key[len(f.prefix+"marks/time/"):] + "/"
 		addDue(folder)
 		if f.wants(Delayed) {

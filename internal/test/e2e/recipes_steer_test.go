@@ -36,7 +36,8 @@ func (s *steeredQueue) record(change func()) {
 }
 
 func (s *steeredQueue) handle(ctx context.Context, item *queue.Item) error {
-	if now := clock(); ctx.Err() == nil {
+	now := clock()
+	if ctx.Err() == nil {
 		s.record(func() { s.began[item.ID] = now })
 	}
 	if item.Attempt == 1 && rand.IntN(10) == 0 {
@@ -123,8 +124,8 @@ func TestQueueControlsUnderFaults(t *testing.T) {
 	for range 3 {
 		q := open()
 		workers.Go(func() {
-			err := queue.Work(working, q, 4, s.handle, queue.WithSessionTTL(recipeTTL), queue.WithErrorHandler(func(error) {}))
-			if err != nil {
+			quiet := queue.WithErrorHandler(func(error) {})
+			if err := queue.Work(working, q, 4, s.handle, queue.WithSessionTTL(recipeTTL), quiet); err != nil {
 				t.Errorf("a worker has stopped: %v", err)
 			}
 		})

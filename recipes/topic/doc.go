@@ -43,9 +43,9 @@
 //
 // [Topic.Skip] moves a cursor past the message that blocks it, and [Topic.Seek] to any message or to
 // the end. [Topic.Trim] moves the cursors that are behind it. A running subscription follows a move
-// before it yields its next message. The move is marked in the cursor's value, so no save of an
-// earlier delivery undoes it. Clients of release 0.9.0 read that value, but see a move only when they
-// start, and their saves overwrite it.
+// within a second. The move is marked in the cursor's value, so no save of an earlier delivery
+// undoes it. Clients of release 0.9.0 read that value, but see a move only when they start, and
+// their saves overwrite it.
 //
 // # Retention
 //

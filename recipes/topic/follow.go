@@ -27,29 +27,53 @@ type follower struct {
 	}
 }
 
-// run follows the cursor after the given revision, until ctx ends. If its watch fails, it reads the
-// cursor instead, so that a limit on watches does not end the subscription.
+// A cursor that is saved more than busySaves times within pollInterval is read at that interval,
+// because a watch would send an event for each save.
+const (
+	busySaves    = 10
+	pollInterval = 500 * time.Millisecond
+)
+
+// run follows the cursor after the given revision, until ctx ends. It also reads the cursor if its
+// watch fails, so that a limit on watches does not end the subscription.
 func (f *follower) run(ctx context.Context, t *Topic, name string, rev int64) {
 	for backoff := retry.Jittered(time.Second, 5*time.Second); ; {
-		for b, err := range t.client.Watch(ctx, t.cursor(name), sdk.WithRev(rev+1), sdk.WithFilterDelete()) {
-			if err != nil {
-				break
-			}
-			for _, e := range b.Events {
-				v, _ := cursorvalue.Parse(e.KV.Value) // an invalid value has no mark
-				f.observe(v)
-			}
+		version, err := f.watchUntilBusy(ctx, t, name, rev)
+		if err != nil && !backoff.Wait(ctx) {
+			return
 		}
 
-		for rev = 0; rev == 0; {
-			if !backoff.Wait(ctx) {
+		for isBusy := true; isBusy; {
+			if !retry.Sleep(ctx, pollInterval) {
 				return
 			}
-			var v cursorvalue.Value
-			_, v, rev, _ = t.readCursor(ctx, name) // the subscription's own requests report a failure
+			kv, v, at, _ := t.readCursor(ctx, name) // the subscription's own requests report a failure
 			f.observe(v)
+			isBusy = at == 0 || kv.Version-version > busySaves
+			rev, version = at, kv.Version
 		}
 	}
+}
+
+// watchUntilBusy returns the version of the cursor's key at which it was found to be busy.
+func (f *follower) watchUntilBusy(ctx context.Context, t *Topic, name string, rev int64) (int64, error) {
+	since, saves := time.Now(), 0
+	for b, err := range t.client.Watch(ctx, t.cursor(name), sdk.WithRev(rev+1), sdk.WithFilterDelete()) {
+		if err != nil {
+			return 0, err
+		}
+		if time.Since(since) > pollInterval {
+			since, saves = time.Now(), 0
+		}
+		for _, e := range b.Events {
+			v, _ := cursorvalue.Parse(e.KV.Value) // an invalid value has no mark
+			f.observe(v)
+			if saves++; saves > busySaves {
+				return e.KV.Version, nil
+			}
+		}
+	}
+	return 0, context.Cause(ctx)
 }
 
 // observe notes a value of the cursor. One without a mark is never a move: the cursor was deleted,

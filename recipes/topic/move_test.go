@@ -221,6 +221,29 @@ func TestAFailureIsRecordedInTheCursor(t *testing.T) {
 	})
 }
 
+func TestABusySubscriberFollowsAMoveWithoutWatchingItsSaves(t *testing.T) {
+	run(t, "", func(r *rig) {
+		r.publish(strings.Repeat(strings.Repeat("a", 100)+" ", 3))
+		p := consume(r.T, r.mine, "c", func(context.Context, topic.Message) error {
+			<-time.After(20 * time.Millisecond)
+			return nil
+		})
+		r.Count("")
+		pass(time.Second)
+		r.equal(r.Count("Range t/cursors/c"), 2)
+
+		must.Get(r.other.Seek(r.Context(), "c", 300))
+		pass(time.Second)
+		r.equal(strings.HasSuffix(p.seen(), " 300:a") && !strings.Contains(p.seen(), " 200:a"), true)
+		r.equal(r.saved(), 300)
+
+		pass(time.Second)
+		r.Count("")
+		pass(time.Minute)
+		r.equal(r.Count("Range t/cursors/c"), 0)
+	})
+}
+
 func TestSaveTakesOneRequest(t *testing.T) {
 	run(t, "", func(r *rig) {
 		r.publish("abc")

@@ -2,16 +2,18 @@ package httpapi
 
 import (
 	"context"
+	"iter"
 	"net/http"
 	"strings"
 	"time"
 
 	"github.com/musterhq/muster/internal/base/clip"
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/recipes/queue"
 )
 
 const (
-	// maxPreview is the number of bytes of a dead letter's value or reason that a list shows.
+	// maxPreview is the number of bytes of an item's value or reason that a list shows.
 	maxPreview = 4 << 10
 	// maxPageBytes bounds the total size of the previews in one response.
 	maxPageBytes = 128 << 10
@@ -44,21 +46,30 @@ type retryResult struct {
 	More    bool `json:"more,omitempty" doc:"Set if there was not enough time to retry all dead letters. Repeat the request."`
 }
 
-func (c *call) listDead(ctx context.Context) error {
-	page, size := deadLetters{Items: []deadLetter{}}, 0
-	for e, err := range c.queue().DeadAfter(ctx, c.query.Get(after.name)) {
+func (c *call) listDead(ctx context.Context) (err error) {
+	page := deadLetters{Items: []deadLetter{}}
+	page.Next, err = c.readPage(c.queue().DeadAfter(ctx, c.query.Get(after.name)),
+		func(_ queue.Entry, preview deadLetter) { page.Items = append(page.Items, preview) })
+	return c.respond(page, err)
+}
+
+// readPage passes to add the entries that fit into one response. If more follow, it returns the ID
+// of the last one that it has passed.
+func (c *call) readPage(entries iter.Seq2[queue.Entry, error], add func(queue.Entry, deadLetter)) (string, error) {
+	n, size, last := 0, 0, ""
+	for e, err := range entries {
 		if err != nil {
-			return err
+			return "", err
 		}
-		if n := len(page.Items); n == int(c.numbers[pageLimit]) || size >= maxPageBytes {
-			page.Next = page.Items[n-1].ID
-			break
+		if n == int(c.numbers[pageLimit]) || size >= maxPageBytes {
+			return last, nil
 		}
+
 		value, reason := clip.Bytes(e.Value, maxPreview), clip.Bytes([]byte(e.Reason), maxPreview)
-		size += len(value) + len(reason)
-		page.Items = append(page.Items, deadLetter{e.ID, e.Attempts, string(reason), e.Put.UTC(), len(e.Value), payloadOf(value)})
+		n, size, last = n+1, size+len(value)+len(reason), e.ID
+		add(e, deadLetter{e.ID, e.Attempts, string(reason), e.Put.UTC(), len(e.Value), payloadOf(value)})
 	}
-	return c.respond(page, nil)
+	return "", nil
 }
 
 func (c *call) retryDead(ctx context.Context) error {

@@ -232,6 +232,8 @@ func TestLongRequestsFollowTheCallersPermissions(t *testing.T) {
 		"POST locks/app", "GET locks/app", "DELETE locks/app?lease=" + held.Lease, "POST locks/app/renew?lease=" + held.Lease,
 		"PUT elections/app?lease=" + held.Lease, "POST semaphores/apps?limit=1", "GET queues/appq", "POST queues/appq/claim",
 		"POST queues/appq/items", "POST queues/appq/items/" + item.ID + "/ack?lease=" + item.Lease, "GET topics/appt", "POST topics/appt",
+		"GET queues/appq/items", "PUT queues/appq/pause", "DELETE queues/appq/pause",
+		"POST queues/appq/items/" + item.ID + "/cancel", "POST queues/appq/items/" + item.ID + "/expedite",
 	} {
 		bob.want(403, request)
 		r.want(401, request)

@@ -3,6 +3,7 @@ package httpapi
 import (
 	"context"
 	"errors"
+	"net/http"
 	"time"
 
 	"github.com/musterhq/muster/internal/base/ctxutil"
@@ -33,6 +34,8 @@ type queueStats struct {
 	Consumers int64    `json:"consumers" doc:"Live consumers. An HTTP worker counts while it waits or has a claim."`
 	Oldest    float64  `json:"oldest_seconds" doc:"Time since the oldest ready item was put."`
 	Waiting   *float64 `json:"waiting_seconds,omitempty" doc:"Longest wait of a ready item since it was due, if known."`
+
+	Paused *queuePause `json:"paused,omitempty" doc:"Set while the queue is paused."`
 }
 
 func (c *call) queue(opts ...queue.Option) *queue.Queue {
@@ -52,6 +55,7 @@ func (c *call) stats(ctx context.Context) error {
 	return c.respond(queueStats{
 		Ready: s.Ready, Working: s.Working, Delayed: s.Delayed, Dead: s.Dead, Consumers: s.Consumers,
 		Oldest: s.Oldest.Round(time.Millisecond).Seconds(), Waiting: c.waitingSeconds(ctx, s),
+		Paused: pauseOf(s.Pause),
 	}, nil)
 }
 
@@ -190,7 +194,15 @@ func (c *call) ack(ctx context.Context) error {
 }
 
 func (c *call) nack(ctx context.Context) error {
+	isPermanent := c.numbers[permanent] != 0
+	if isPermanent && c.query.Has(nackDelay.name) {
+		return httpx.Errorf(http.StatusBadRequest, "an item that fails permanently is not retried: omit delay")
+	}
+
 	return c.withItem(ctx, func(s *sdk.Session, item *queue.Item) error {
+		if isPermanent {
+			return c.finishItem(ctx, s, item.Fail(ctx, c.query.Get(reason.name)))
+		}
 		after := holding.RetryDelay(item.Attempt)
 		if c.query.Has(nackDelay.name) {
 			after = c.duration(nackDelay)

@@ -68,6 +68,11 @@ var (
 		doc: "The time until the item can be claimed again. " +
 			"The default is 0 after the first attempt, and then 2 s, doubling up to 5 minutes.",
 	}
+	permanent = &param{name: "permanent", kind: boolean, doc: "Make the item a dead letter at once."}
+
+	itemState   = &param{name: "state", doc: "List only the ready, delayed, claimed or dead items. The default is all."}
+	pauseAuthor = &param{name: "by", doc: "The author, in at most 256 bytes. The default is the client's address."}
+	pauseReason = &param{name: "reason", doc: "Why the queue is paused, in at most 1,024 bytes."}
 
 	pageLimit = &param{name: "limit", doc: "The maximum number of items in the response; 50 by default.", kind: number, minimum: 1, maximum: 1000, fallback: 50}
 	after     = &param{name: "after", doc: "List only the items whose ID sorts after this one."}
@@ -143,7 +148,27 @@ func routes() []route {
 		{method: post, path: item + "/ack", id: "ackItem", summary: "Acknowledge a processed item and remove it", query: held, empty: done, serve: (*call).ack},
 		{
 			method: post, path: item + "/nack", id: "nackItem", summary: "Requeue an item",
-			query: []*param{lease, nackDelay, reason, maxAttempts}, empty: done, serve: (*call).nack,
+			query: []*param{lease, nackDelay, reason, maxAttempts, permanent}, empty: done, serve: (*call).nack,
+		},
+		{
+			method: get, path: queues + "/items", id: "listItems", summary: "List a queue's items, in any state",
+			query: []*param{itemState, pageLimit, after}, response: listedItems{}, serve: (*call).listItems,
+		},
+		{
+			method: post, path: item + "/cancel", id: "cancelItem", summary: "Delete an item that is not claimed",
+			response: itemChange{}, serve: (*call).cancelItem,
+		},
+		{
+			method: post, path: item + "/expedite", id: "expediteItem", summary: "Make a delayed item due now",
+			response: itemChange{}, serve: (*call).expediteItem,
+		},
+		{
+			method: put, path: queues + "/pause", id: "pauseQueue", summary: "Stop delivering a queue's items",
+			query: []*param{pauseAuthor, pauseReason}, response: queuePause{}, serve: (*call).pause,
+		},
+		{
+			method: remove, path: queues + "/pause", id: "resumeQueue", summary: "End a queue's pause",
+			empty: done, serve: (*call).resume,
 		},
 		{
 			method: get, path: queues + "/dead", id: "listDeadLetters", summary: "List a queue's dead letters",

@@ -4,7 +4,8 @@
 # alert fires.
 #
 # Every member exports the same series. The rules ignore members without a leader, whose view is out
-# of date.
+# of date. A paused queue exports neither the age of ready items nor a time of retries, so only a
+# hung worker can raise an alert for it.
 groups:
   - name: muster-recipes
     rules:

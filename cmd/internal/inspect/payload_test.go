@@ -70,6 +70,26 @@ func TestReadyItemsAgreeWithPeek(t *testing.T) {
 	e := delayed.Items[0]
 	expect(t, "1 later true", len(delayed.Items), string(e.Value), *e.Remaining > 3000)
 	expect(t, fmt.Sprint(before.Rev), delayed.Rev) // nothing was written
+
+	// Each state's list agrees with its count, and the list of all items is their union.
+	m.putAll("q/items/"+itemID(7, 9), "", "q/dead/"+itemID(7, 9), `1 10 1000 "gave up" v`)
+	all, counts := allItems(m, "items?queue=q&state=all&limit=2"), get[itemList](m, "items?queue=q")
+	expect(t, "12 1 2", len(all), counts.Claimed, counts.Dead)
+	expect(t, "true", slices.IsSortedFunc(all, func(a, b itemEntry) int { return strings.Compare(a.ID, b.ID) }))
+	for state, count := range map[string]int64{"ready": 8, "delayed": 1, "claimed": 1, "dead": 2} {
+		var listed, among []string
+		for _, e := range allItems(m, "items?queue=q&limit=1&state="+state) {
+			listed = append(listed, e.ID)
+		}
+		for _, e := range all {
+			if string(e.State) == state {
+				among = append(among, e.ID)
+				expect(t, fmt.Sprint(state == "delayed"), e.Remaining != nil)
+			}
+		}
+		expect(t, fmt.Sprint(count, among), len(listed), listed)
+	}
+	expect(t, `no "db"`, get[itemList](m, "items?queue=q&state=claimed").Items[0].Reason)
 }
 
 func TestDelayedItemsArePagedAcrossTheirDelays(t *testing.T) {

@@ -91,6 +91,7 @@ func (a *API) addRecipes(state *problem.State, r *reader) {
 	if !r.view.HasAlarm(pb.AlarmType_CORRUPT) {
 		state.Queues = a.queuesWithDeadLetters(r, dater{a, r.at, a.sample()})
 		state.Subscribers = a.failingSubscribers(r)
+		state.Pauses = a.queuePauses(r)
 		state.Settings = a.unsettledSettings(r)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cmd/internal/inspect/explain"
+	"github.com/musterhq/muster/internal/client/queueitem"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 )
 
@@ -32,7 +33,8 @@ type queueEntry struct {
 	Holders   []*participant `json:"holders"`
 	Waiters   []*participant `json:"waiters"`
 	// WaitingSeconds is the longest time for which an item has been ready.
-	WaitingSeconds float64 `json:"waiting_seconds"`
+	WaitingSeconds float64     `json:"waiting_seconds"`
+	Paused         *QueuePause `json:"paused,omitempty"`
 }
 
 func (a *API) listQueues(ctx context.Context, q *query) (any, error) {
@@ -66,8 +68,8 @@ func (a *API) listQueues(ctx context.Context, q *query) (any, error) {
 	return list, nil
 }
 
-// countItems counts a queue's items and consumers, and sets WaitingSeconds. The caller must be
-// allowed to read the whole queue.
+// countItems counts a queue's items and consumers, and sets WaitingSeconds and Paused. The caller
+// must be allowed to read the whole queue.
 func (a *API) countItems(r *reader, name string) queueEntry {
 	n := func(folder string) int64 { return r.at.Count(prefix(name + folder)) }
 	e := queueEntry{Name: []byte(name), Ready: n("/ready/"), Dead: n("/dead/"), Consumers: n("/marks/work/")}
@@ -81,6 +83,7 @@ func (a *API) countItems(r *reader, name string) queueEntry {
 	}
 	since = min(since, r.countOrphans(&e))
 	e.WaitingSeconds = a.age(since).Round(time.Millisecond).Seconds()
+	e.Paused = a.pauseOf(r, name)
 	return e
 }
 
@@ -105,8 +108,12 @@ func (r *reader) consumers(queue, folder string, joined map[*participant]int64) 
 	return places
 }
 
-// queueOf returns the queue's name if key belongs to an item or a consumer.
+// queueOf returns the queue's name if key belongs to an item, a consumer or a pause.
 func queueOf(key []byte) (name []byte, ok bool) {
+	if name, ok := bytes.CutSuffix(key, []byte("/"+queueitem.PauseKey)); ok {
+		return name, true
+	}
+
 	slash := bytes.LastIndexByte(key, '/') + 1
 	if isItemID(key[slash:]) {
 		return bytes.CutSuffix(key[:slash], []byte("/items/"))

@@ -20,6 +20,7 @@ type itemList struct {
 	Delayed int64       `json:"delayed"`
 	Claimed int64       `json:"claimed"`
 	Dead    int64       `json:"dead"`
+	Paused  *QueuePause `json:"paused,omitempty"`
 	Items   []itemEntry `json:"items"`
 	Next    string      `json:"next,omitempty"`
 }
@@ -51,7 +52,7 @@ func (a *API) listItems(ctx context.Context, q *query) (any, error) {
 	counts := a.countItems(r, name)
 	list := itemList{
 		Head: r.Head, Ready: counts.Ready, Delayed: counts.Delayed, Claimed: counts.Claimed, Dead: counts.Dead,
-		Items: []itemEntry{},
+		Paused: counts.Paused, Items: []itemEntry{},
 	}
 	var states []queueitem.State
 	if state != "all" {

@@ -70,6 +70,9 @@ func (t *retryTracker) measure(r *reader, names []string, age func(rev int64) ti
 		if s.next != "" && !r.exists(page(name+"/held/", s.next)) {
 			s.next = ""
 		}
+		if r.exists(point(pauseKey(name))) {
+			s = retrySearch{} // the measurement begins anew after the resume
+		}
 		t.queues[name] = s
 	}
 	maps.DeleteFunc(t.queues, func(_ string, s retrySearch) bool { return len(s.followed) == 0 && s.next == "" })

@@ -103,6 +103,8 @@ func TestPrometheusFiresOnlyForStalledWork(t *testing.T) {
 	worker := must.Get(busy.Join(ctx, must.Get(sdk.NewSession(ctx, c))))
 	defer worker.Close()
 	must.Get(worker.Claim(ctx))
+	must.Get(queue.New(c, "paused").Put(ctx, queue.Message{}))
+	must.Do(t, queue.New(c, "paused").Pause(ctx, "ann", ""))
 	must.Get(queue.New(c, "later").Put(ctx, queue.Message{Delay: time.Hour}))
 	m.putAll("news/tail", `{"seq":1,"bytes":1,"cut":1}`, "news/log/1", "m", "news/cursors/current", "1 1")
 	consuming, stop := context.WithCancel(ctx)

@@ -22,7 +22,7 @@ type recipeIndex struct {
 // pruneEvery is how often the index drops the names that are gone, unless a caller needs it to.
 const pruneEvery = time.Minute
 
-// names returns the sorted names of the queues that have items or consumers, and of the topics.
+// names returns the sorted names of the queues that have items, consumers or a pause, and of the topics.
 func (x *recipeIndex) names(r *reader) (queues, topics []string) { return x.update(r, 0) }
 
 // recentNames is like names, but may include some that are gone, and so need not visit each.
@@ -58,7 +58,7 @@ func (x *recipeIndex) update(r *reader, maxAge time.Duration) (queues, topics []
 }
 
 func (r *reader) hasQueue(name string) bool {
-	return r.exists(prefix(name+"/items/")) || r.exists(prefix(name+"/marks/work/"))
+	return r.exists(prefix(name+"/items/")) || r.exists(prefix(name+"/marks/work/")) || r.exists(point(pauseKey(name)))
 }
 
 func (r *reader) hasTopic(name string) bool {

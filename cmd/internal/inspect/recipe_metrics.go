@@ -77,7 +77,7 @@ func (s recipeScrape) queueSeries(names []string) []*dto.MetricFamily {
 	queues := make([]candidate[*queueEntry], 0, len(names))
 	for _, name := range s.keepReadable(names) {
 		e := s.countItems(s.r, name)
-		if size := e.Ready + e.Claimed + e.Delayed + e.Dead; size+e.Consumers > 0 {
+		if size := e.Ready + e.Claimed + e.Delayed + e.Dead; size+e.Consumers > 0 || e.Paused != nil {
 			queues = append(queues, candidate[*queueEntry]{name, size, &e})
 		}
 	}
@@ -86,12 +86,17 @@ func (s recipeScrape) queueSeries(names []string) []*dto.MetricFamily {
 		"Items in a queue, by state: ready, claimed, delayed or dead.", "queue", "state")
 	consumers := ops.NewGauges("muster_queue_consumers", "Live consumers of a queue.", "queue")
 	oldest := ops.NewGauges("muster_queue_oldest_seconds",
-		"Longest time for which an item has been ready or claimed, without any delay. Absent if no item is.",
+		"Longest time for which an item has been ready or claimed, without any delay. Absent if no item is. "+
+			"No item counts as ready during a pause.",
 		"queue", "state")
+	paused := ops.NewGauges("muster_queue_paused_seconds",
+		"Time since a queue was paused. Absent unless it is.", "queue")
 	var unfinished []string
 	for _, q := range keepLargest(queues, s.omitted, "queue") {
 		e := q.value
-		if e.Ready+e.Claimed+e.Delayed > 0 {
+		if e.Paused != nil {
+			paused.Add(int(e.Paused.length().Seconds()), q.name)
+		} else if e.Ready+e.Claimed+e.Delayed > 0 {
 			unfinished = append(unfinished, q.name)
 		}
 		items.Add(int(e.Ready), q.name, "ready")
@@ -99,8 +104,8 @@ func (s recipeScrape) queueSeries(names []string) []*dto.MetricFamily {
 		items.Add(int(e.Delayed), q.name, "delayed")
 		items.Add(int(e.Dead), q.name, "dead")
 		consumers.Add(int(e.Consumers), q.name)
-		if e.Ready > 0 {
-			oldest.Add(int(e.WaitingSeconds), q.name, "ready")
+		if e.Ready > 0 && e.Paused == nil {
+			oldest.Add(int(s.claimableSeconds(s.r, e)), q.name, "ready")
 		}
 		if e.Claimed > 0 {
 			oldest.Add(int(s.age(s.r.claimedSince(q.name)).Seconds()), q.name, "claimed")
@@ -108,12 +113,13 @@ func (s recipeScrape) queueSeries(names []string) []*dto.MetricFamily {
 	}
 
 	retrying := ops.NewGauges("muster_queue_retrying_seconds",
-		"Time from an item's second attempt to its latest, with no pause over an hour. Absent if no item has had two.",
+		"Time from an item's second attempt to its latest, with no gap over an hour. "+
+			"Absent if no item has had two, or the queue is paused.",
 		"queue")
 	for name, d := range s.retries.measure(s.r, unfinished, s.age) {
 		retrying.Add(int(d.Seconds()), name)
 	}
-	return []*dto.MetricFamily{items.Family, consumers.Family, oldest.Family, retrying.Family}
+	return []*dto.MetricFamily{items.Family, consumers.Family, oldest.Family, retrying.Family, paused.Family}
 }
 
 func (s recipeScrape) topicSeries(names []string) []*dto.MetricFamily {

@@ -17,12 +17,15 @@ import (
 	"github.com/musterhq/muster/internal/registry"
 )
 
-// recordRegistry makes the history record drains, policies, deregistrations, and the starts and
-// stops of agents.
+// recordRegistry makes the history record drains, policies, deregistrations, the starts and stops
+// of agents, and the pauses of queues.
 func recordRegistry(cfg *server.Config) {
 	own := []string{keyspace.Overrides, keyspace.NodeOverrides, keyspace.Services, keyspace.Hosts}
 	cfg.HistoryKeys, cfg.DescribeKey = slices.Concat(cfg.HistoryKeys, own), describeRegistryKey
-	cfg.DescribeChanges = new(removalRecorder).describe
+	removals, pauses := new(removalRecorder), new(pauseRecorder)
+	cfg.DescribeChanges = func(c machine.Encoded, changes []mvcc.Event, m *machine.Machine) []history.Event {
+		return append(removals.describe(c, changes, m), pauses.describe(c, changes)...)
+	}
 }
 
 // describeRegistryKey leaves the event of an invalid record as that of a plain key.

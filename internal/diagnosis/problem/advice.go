@@ -28,7 +28,7 @@ func Advice(s *State) (advice []doctor.Trouble) {
 			Problem: phrase.New("advice.follow_used", "hosts", agents, "instances", instances), Remedy: phrase.New("remedy.follow_used"),
 		})
 	}
-	return advice
+	return append(advice, s.adviseOnPauses()...)
 }
 
 // wholeCopies returns the number of running agents that copy the whole registry, and the number of

@@ -168,6 +168,7 @@ type State struct {
 	Links    []linkstate.Copy
 	Quotas   []machine.PrefixQuota
 	Queues   []Queue  // the queues with dead letters that the caller may read
+	Pauses   []Pause  // of the queues that the caller may read
 	Backups  []Backup // the archives whose records the caller may read
 	// Subscribers holds the failing subscribers of the topics that the caller may read.
 	Subscribers []Subscriber

@@ -1,9 +1,12 @@
 package problem
 
 import (
+	"cmp"
 	"net/url"
+	"time"
 
 	"github.com/musterhq/muster/internal/base/termescape"
+	"github.com/musterhq/muster/internal/diagnosis/doctor"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 )
 
@@ -31,4 +34,33 @@ func (e *evaluation) checkQueues() {
 			return p
 		})
 	}
+}
+
+// A Pause is that of a work queue. Since is zero if it is unknown.
+type Pause struct {
+	Queue, By, Reason string
+	Since             time.Time
+}
+
+// longPause is the age from which a pause may have been forgotten.
+const longPause = time.Hour
+
+// adviseOnPauses mentions the first maxNames long pauses. They are deliberate, and so no problems.
+func (s *State) adviseOnPauses() (advice []doctor.Trouble) {
+	for _, p := range s.Pauses {
+		if p.Since.IsZero() || s.Now.Sub(p.Since) <= longPause || len(advice) == maxNames {
+			continue
+		}
+
+		kind := "advice.queue_paused"
+		if p.Reason != "" {
+			kind = "advice.queue_paused_reason"
+		}
+		advice = append(advice, doctor.Trouble{
+			Problem: phrase.New(kind,
+				"queue", quote(p.Queue), "time", p.Since, "by", cmp.Or(quote(p.By), "?"), "reason", quote(p.Reason)),
+			Remedy: phrase.New("remedy.queue_paused", "queue", termescape.ShellArgs(p.Queue)),
+		})
+	}
+	return advice
 }

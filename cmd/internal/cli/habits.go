@@ -19,7 +19,7 @@ var synonyms = []struct{ words, commands string }{
 	{"get read show describe inspect info status health", "show get stats status timetolive list"},
 	{"rm del delete remove", "del delete remove deregister forget revoke"},
 	{"unregister", "deregister"},
-	{"undrain uncordon enable", "resume"},
+	{"undrain uncordon unpause enable", "resume"},
 	{"cordon maint maintenance disable", "drain"},
 	{"renew", "keep-alive"},
 	{"ttl", "timetolive"},

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
+	"slices"
 	"strconv"
 	"time"
 
@@ -149,6 +150,7 @@ type queueLine struct {
 	Dead           int64        `json:"dead"`
 	Consumers      int64        `json:"consumers"`
 	WaitingSeconds *float64     `json:"waiting_seconds,omitempty"`
+	Paused         *pauseLine   `json:"paused,omitempty"`
 	Holders        []holderLine `json:"holders"`
 }
 
@@ -165,6 +167,7 @@ func (r queuesResult) fields(t *text) {
 		if q.WaitingSeconds != nil {
 			t.printf("\"WaitingSeconds\" : %g\n", *q.WaitingSeconds)
 		}
+		q.Paused.fields(t)
 		printHolders(t, q.Holders)
 		t.printf("\n")
 	}
@@ -181,7 +184,15 @@ func (r queuesResult) table() (header []string, rows [][]string) {
 			decimal(q.Consumers), waiting,
 		})
 	}
-	return []string{"queue", "ready", "claimed", "delayed", "dead", "consumers", "longest wait"}, rows
+
+	header = []string{"queue", "ready", "claimed", "delayed", "dead", "consumers", "longest wait"}
+	if slices.ContainsFunc(r.Queues, func(q queueLine) bool { return q.Paused != nil }) {
+		header = append(header, "paused")
+		for i, q := range r.Queues {
+			rows[i] = append(rows[i], q.Paused.String())
+		}
+	}
+	return header, rows
 }
 
 type topicLine struct {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -25,15 +24,8 @@ worker dies, the item is delivered to another. An item that fails too often beco
   muster ctl queue stats mail`,
 	}
 	cmd.AddCommand(queuePutCommand(g), queueTakeCommand(g), queueStatsCommand(g), queueReplayCommand(g),
-		queueListCommand(g),
-		queueItemsCommand(g, "peek", "Show the next items without removing them from the queue",
-			`Show the ready items in delivery order: ID, attempts so far, reason for the last failure, and value.`,
-			"No ready items. Add one with 'muster ctl queue put NAME VALUE'; 'queue stats' counts delayed ones.",
-			(*queue.Queue).Peek),
-		queueItemsCommand(g, "dead", "Show the dead letters (items that ran out of attempts)",
-			`Show the items that ran out of attempts: ID, attempts, reason for the last failure, and value.
-'queue replay' requeues or deletes them.`,
-			"No dead letters. They are items that fail too often in 'muster ctl queue take'.", (*queue.Queue).Dead))
+		queueListCommand(g), queuePeekCommand(g), queueDeadCommand(g), queueCancelCommand(g), queueExpediteCommand(g),
+		queuePauseCommand(g), queueResumeCommand(g))
 	return cmd
 }
 
@@ -142,9 +134,9 @@ func queueListCommand(g *globals) *cobra.Command {
 		Use:   "list [PREFIX]",
 		Short: "List the queues, with their items and workers",
 		Long: `List the queues that you may read: name, number of ready, claimed, delayed and dead items, number of
-workers, and how long the oldest ready item has waited since it was due. A queue without items or
-workers is not listed. -w fields and -w json also show up to 50 claimed items of each queue, with
-their workers' leases.`,
+workers, how long the oldest ready item has waited since it was due, and any pause. A running queue
+without items or workers is not listed. -w fields and -w json also show up to 50 claimed items of
+each queue, with their workers' leases.`,
 		Example: `  muster ctl queue list
   muster ctl queue list mail -w fields`,
 		RunE: g.runList("queue", "Add an item with 'muster ctl queue put NAME VALUE'.",
@@ -152,36 +144,88 @@ their workers' leases.`,
 	}
 }
 
-func queueItemsCommand(
-	g *globals, name, short, long, ifEmpty string,
-	list func(*queue.Queue, context.Context) iter.Seq2[queue.Entry, error],
-) *cobra.Command {
+func queuePeekCommand(g *globals) *cobra.Command {
+	var all bool
 	var limit int
 	cmd := &cobra.Command{
-		Use: name + " NAME", Short: short, Long: long,
-		Example: strings.ReplaceAll(`  muster ctl queue NAME mail
-  muster ctl queue NAME mail --limit 1 -w json`, "NAME", name),
+		Use:   "peek NAME",
+		Short: "Show the next items, or all, without removing them from the queue",
+		Long: `Show the ready items in delivery order: ID, attempts so far, reason for the last failure, and value.
+
+With --all, show the delayed, claimed and dead items too, each with its state and the time at which
+its delay ends. The list then has no limit, unless you give one.`,
+		Example: `  muster ctl queue peek mail
+  muster ctl queue peek mail --all
+  muster ctl queue peek mail --limit 1 -w json`,
 		RunE: g.runPrinting(entriesResult{}, func(ctx context.Context, v *invocation, args []string) error {
-			if len(args) != 1 {
-				return badArgs("queue %s needs one argument, the queue's name", name)
+			if !all {
+				return v.listItems(ctx, args, limit, (*queue.Queue).Peek, false,
+					"No ready items. Add one with 'muster ctl queue put NAME VALUE', or see the others with --all.")
 			}
-			return v.withQueue(ctx, args[0], func(ctx context.Context, q *queue.Queue) error {
-				r := entriesResult{Items: []itemLine{}}
-				for e, err := range list(q, ctx) {
-					if err != nil {
-						return err
-					}
-					r.Items = append(r.Items, itemLine{ID: e.ID, Value: e.Value, Attempts: e.Attempts, Put: e.Put, Reason: e.Reason})
-					if len(r.Items) == limit {
-						break
-					}
-				}
-				return v.print(v.listed(r, ifEmpty))
-			})
+			if !v.cmd.Flags().Changed("limit") {
+				limit = 0
+			}
+			items := func(q *queue.Queue, ctx context.Context) iter.Seq2[queue.Entry, error] { return q.Items(ctx, "") }
+			return v.listItems(ctx, args, limit, items, true,
+				"No items. Add one with 'muster ctl queue put NAME VALUE'.")
 		}),
 	}
-	cmd.Flags().IntVar(&limit, "limit", 20, "maximum number of items to show (0: all)")
+	cmd.Flags().BoolVar(&all, "all", false, "show the items in every state: ready, delayed, claimed and dead")
+	addItemLimit(cmd, &limit)
 	return cmd
+}
+
+func queueDeadCommand(g *globals) *cobra.Command {
+	var limit int
+	cmd := &cobra.Command{
+		Use:   "dead NAME",
+		Short: "Show the dead letters (items that ran out of attempts)",
+		Long: `Show the items that ran out of attempts or failed permanently: ID, attempts, reason for the last
+failure, and value. 'queue replay' requeues or deletes them.`,
+		Example: `  muster ctl queue dead mail
+  muster ctl queue dead mail --limit 1 -w json`,
+		RunE: g.runPrinting(entriesResult{}, func(ctx context.Context, v *invocation, args []string) error {
+			return v.listItems(ctx, args, limit, (*queue.Queue).Dead, false,
+				"No dead letters. They are items that fail too often in 'muster ctl queue take'.")
+		}),
+	}
+	addItemLimit(cmd, &limit)
+	return cmd
+}
+
+func addItemLimit(cmd *cobra.Command, limit *int) {
+	cmd.Flags().IntVar(limit, "limit", 20, "maximum number of items to show (0: all)")
+}
+
+// listItems prints up to limit items of the queue that args names.
+func (v *invocation) listItems(
+	ctx context.Context, args []string, limit int,
+	list func(*queue.Queue, context.Context) iter.Seq2[queue.Entry, error], withStates bool, ifEmpty string,
+) error {
+	if len(args) != 1 {
+		return badArgs("queue %s needs one argument, the queue's name", v.cmd.Name())
+	}
+
+	return v.withQueue(ctx, args[0], func(ctx context.Context, q *queue.Queue) error {
+		r := entriesResult{Items: []itemLine{}}
+		for e, err := range list(q, ctx) {
+			if err != nil {
+				return err
+			}
+			line := itemLine{ID: e.ID, Value: e.Value, Attempts: e.Attempts, Put: e.Put, Reason: e.Reason}
+			if withStates {
+				line.State, line.Due = string(e.State), e.Due.Round(time.Second).UTC()
+			}
+			if r.Items = append(r.Items, line); len(r.Items) == limit {
+				break
+			}
+		}
+
+		if withStates {
+			return v.print(v.listed(statesResult{r}, ifEmpty))
+		}
+		return v.print(v.listed(r, ifEmpty))
+	})
 }
 
 func queueStatsCommand(g *globals) *cobra.Command {
@@ -189,8 +233,8 @@ func queueStatsCommand(g *globals) *cobra.Command {
 		Use:   "stats NAME",
 		Short: "Count a queue's items",
 		Long: `Count a queue's ready, claimed, delayed and dead items and its workers, and show the age of the
-oldest ready item. The age is accurate only if the producer's clock agrees with this machine's
-clock.
+oldest ready item and any pause. The age is accurate only if the producer's clock agrees with this
+machine's clock.
 
 That age includes the item's delay. The formats json and fields also give the longest time for which
 an item has been ready, unless the server is etcd.`,
@@ -208,6 +252,7 @@ an item has been ready, unless the server is etcd.`,
 				return v.print(queueStatsResult{
 					Ready: s.Ready, Working: s.Working, Delayed: s.Delayed, Dead: s.Dead, Consumers: s.Consumers,
 					Oldest: s.Oldest.Round(time.Millisecond).Seconds(), Waiting: v.waitingSeconds(ctx, args[0], s),
+					Paused: pauseLineOf(s.Pause),
 				})
 			})
 		}),

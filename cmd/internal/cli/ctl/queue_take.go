@@ -29,6 +29,7 @@ type queueWorker struct {
 	noWait      bool
 	retryAfter  time.Duration
 	maxAttempts int
+	permanent   []int // the exit codes that fail an item permanently
 	stopping    signalPolicy
 
 	name    string
@@ -63,10 +64,10 @@ Docker kills a container 10 s after SIGTERM, so the default leaves COMMAND 2 s t
 --grace-period to your supervisor's stop timeout minus the clean-up time, with a second to spare.
 
 With --forever, items are taken until Ctrl-C or SIGTERM, even if COMMAND fails. Any number of
-workers can run at once. An item that fails --max-attempts times becomes a dead letter; see 'queue
-dead'. An item whose worker dies a second time returns a few seconds later, at random, so that it is
-separated from an item that crashes the host or container. That range doubles with each further
-death in a row, up to 5 minutes.`,
+workers can run at once. An item that fails --max-attempts times, or once with a
+--permanent-exit-code, becomes a dead letter; see 'queue dead'. An item whose worker dies a second
+time returns a few seconds later, at random, so that it is separated from an item that crashes the
+host or container. That range doubles with each further death in a row, up to 5 minutes.`,
 		Example: `  muster ctl queue take mail
   muster ctl queue take mail --forever -- ./send-mail
   muster ctl queue take images --retry-after 1m \
@@ -77,6 +78,10 @@ death in a row, up to 5 minutes.`,
 			}
 			if t.forever && t.noWait {
 				return badArgs("queue take: --forever and --no-wait cannot be used together")
+			}
+			isInvalid := func(code int) bool { return code < 1 || code > 255 }
+			if (len(t.permanent) > 0 && len(args) == 1) || slices.ContainsFunc(t.permanent, isInvalid) {
+				return badArgs("queue take: --permanent-exit-code needs a command, and codes from 1 to 255")
 			}
 			t.invocation, t.name, t.command = v, args[0], args[1:]
 			ctx, stop := t.stopping.catch(ctx, t.command)
@@ -108,6 +113,8 @@ death in a row, up to 5 minutes.`,
 		"fixed delay before a failed item can be taken again (default: none at first, then 2s, doubling up to 5m)")
 	t.stopping.register(f, "item")
 	f.IntVar(&t.maxAttempts, "max-attempts", queue.DefaultMaxAttempts, "attempts before an item becomes a dead letter (0: unlimited)")
+	f.IntSliceVar(&t.permanent, "permanent-exit-code", nil,
+		"exit `codes` of COMMAND that make the item a dead letter at once, such as 65,66")
 	f.IntVar(&t.ttl, "ttl", 10, "seconds until the item is requeued if this process dies")
 	return cmd
 }
@@ -169,10 +176,21 @@ func (t *queueWorker) takeIfReady(ctx context.Context, q *queue.Queue) error {
 		if len(items) > 0 {
 			_, err = t.process(ctx, items[0])
 		} else if err == nil {
-			err = &failure{code: exitError, text: "no item to take from the queue", hint: "'queue stats' counts the claimed, delayed and dead items; omit --no-wait to wait for an item"}
+			err = noItemError(ctx, q)
 		}
 		return false, err
 	})
+}
+
+// noItemError explains why no item could be claimed.
+func noItemError(ctx context.Context, q *queue.Queue) error {
+	hint := "'queue stats' counts the claimed, delayed and dead items"
+	if pause, _ := q.Paused(ctx); pause != nil { // an error costs only the better hint
+		hint = "the queue is paused, as 'queue stats' shows"
+	}
+	return &failure{
+		code: exitError, text: "no item to take from the queue", hint: hint + "; omit --no-wait to wait for an item",
+	}
 }
 
 // process prints item or runs the command on it, and then acks or nacks it. If the worker was
@@ -247,6 +265,11 @@ const deadLetter = "the item is now a dead letter; see 'queue dead'"
 
 // nack reports a failed attempt, and returns a description of what becomes of the item.
 func (t *queueWorker) nack(ctx context.Context, item *queue.Item, failed error) (fate string, err error) {
+	f, ok := errors.AsType[*failure](failed)
+	if ok && errors.Is(f, errJobFailed) && slices.Contains(t.permanent, f.code) {
+		return deadLetter, item.Fail(ctx, message(failed))
+	}
+
 	fate, delay := "the item was returned to the queue", hold.RetryDelay(item.Attempt)
 	if t.retryAfter != 0 || t.cmd.Flags().Changed("retry-after") {
 		delay = t.retryAfter
@@ -254,7 +277,7 @@ func (t *queueWorker) nack(ctx context.Context, item *queue.Item, failed error) 
 	last := t.maxAttempts > 0 && item.Attempt >= t.maxAttempts
 	// Shells and wrappers exit with these codes if they cannot start a program. A typing error must
 	// make no dead letters. The item may be to blame too, so it must not block the others.
-	if f, ok := errors.AsType[*failure](failed); ok && (f.code == 126 || f.code == 127) && (t.forever || last) {
+	if ok && (f.code == 126 || f.code == 127) && (t.forever || last) {
 		backoff := retry.Backoff{First: 10 * time.Second, Max: 5 * time.Minute}
 		return fate, item.Postpone(ctx, max(delay, backoff.Delay(item.Attempt-1)), message(failed))
 	}

@@ -100,8 +100,17 @@ func (r locksResult) aligned() columns.Table {
 func (r queuesResult) aligned() columns.Table {
 	return tabulate(r, kinds{
 		"ready": columns.Number, "claimed": columns.Number, "delayed": columns.Number, "dead": columns.Number,
-		"consumers": columns.Number, "longest wait": columns.Number,
+		"consumers": columns.Number, "longest wait": columns.Number, "paused": columns.Wrapped,
 	})
+}
+
+func (r statesResult) aligned() columns.Table {
+	t := tabulate(r, kinds{"attempts": columns.Number, "reason": columns.Prose, "value": columns.Excerpt})
+	now := time.Now()
+	for i, item := range r.Items {
+		t.Rows[i][3] = relativeTime(item.Due, now)
+	}
+	return t
 }
 
 func (r entriesResult) aligned() columns.Table {

@@ -38,9 +38,11 @@ func (d *overrideFlags) addAuthorFlags(fs *pflag.FlagSet) {
 
 // override returns o with its author and reason filled in.
 func (d *overrideFlags) override(o registry.Override) registry.Override {
-	o.Reason, o.By = d.reason, cmp.Or(d.by, terminal.Author())
+	o.Reason, o.By = d.reason, d.author()
 	return o
 }
+
+func (d *overrideFlags) author() string { return cmp.Or(d.by, terminal.Author()) }
 
 // A change describes the effect of a command. Its rev field is the revision at which the command
 // took effect, or 0 if nothing changed.

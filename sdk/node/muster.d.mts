@@ -51,6 +51,10 @@ export declare class UnknownOutcome extends MusterError {
 /** A lock or claim may now belong to another program. */
 export declare class Lost extends Error {
 }
+/** A handler of work throws this if another attempt cannot help. The item becomes a dead letter at once. */
+export declare class PermanentError extends Error {
+    name: string;
+}
 /** The client was stopped while it waited. */
 export declare class Stopped extends Error {
 }
@@ -184,6 +188,7 @@ export declare class Client {
     }): Promise<string>;
     /**
      * Calls handle for each item until stop is called. After an exception, the item is retried later.
+     * After a PermanentError, it becomes a dead letter.
      * @param {string} queue @param {(item: Item) => unknown} handle @param {{ ttl?: number | undefined }} options
      */
     work(queue: string, handle: (item: Item) => unknown, options?: {

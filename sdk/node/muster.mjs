@@ -84,6 +84,11 @@ export class UnknownOutcome extends MusterError {
 /** A lock or claim may now belong to another program. */
 export class Lost extends Error {}
 
+/** A handler of work throws this if another attempt cannot help. The item becomes a dead letter at once. */
+export class PermanentError extends Error {
+  name = 'PermanentError'
+}
+
 /** The client was stopped while it waited. */
 export class Stopped extends Error {}
 
@@ -379,6 +384,7 @@ export class Client {
 
   /**
    * Calls handle for each item until stop is called. After an exception, the item is retried later.
+   * After a PermanentError, it becomes a dead letter.
    * @param {string} queue @param {(item: Item) => unknown} handle @param {{ ttl?: number | undefined }} options
    */
   async work(queue, handle, options = {}) {
@@ -569,6 +575,8 @@ export class Client {
       warn(`item ${item.id}, attempt ${item.attempt}: ${error}`)
       const reason = summarize(error)
       verdict = `${path}/nack?${new URLSearchParams({ lease: item.lease, reason })}`
+      // Unlike permanent=true, every release accepts this.
+      if (error instanceof PermanentError) verdict += '&max_attempts=1'
     }
 
     try {

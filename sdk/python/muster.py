@@ -107,6 +107,10 @@ class Lost(Exception):
     """A lock or claim may now belong to another program."""
 
 
+class PermanentError(Exception):
+    """A handler of work raises this if another attempt cannot help. The item becomes a dead letter at once."""
+
+
 class Stopped(Exception):
     """The client was stopped while it waited, or the wait belongs to the parent process."""
 
@@ -400,7 +404,10 @@ class Client:
         return str(self._retry(lambda: self.request("POST", path, body), WAIT)["id"])
 
     def work(self, queue: str, handle: Callable[[Item], object], ttl: int = 30) -> None:
-        """Calls handle for each item until stop is called. After an exception, the item is retried later."""
+        """Calls handle for each item until stop is called.
+
+        After an exception, the item is retried later. After a PermanentError, it becomes a dead letter.
+        """
         _require_no_event_loop("work")
         path, owner = f"/v1/queues/{_quote(queue)}", os.getpid()
         with contextlib.suppress(Stopped), self._looping(), _new_event_loop() as loop:
@@ -549,6 +556,8 @@ class Client:
                 log.warning("item %s, attempt %d: %r", item.id, item.attempt, error)
                 reason = _summarize(error)
                 verdict = f"{path}/nack?lease={item.lease}&reason={_quote(reason)}"
+                if isinstance(error, PermanentError):
+                    verdict += "&max_attempts=1"  # unlike permanent=true, every release accepts this
             if os.getpid() != owner:
                 sys.exit()  # a child that the handler forked must not become a second worker
 

@@ -1,11 +1,14 @@
 package e2e
 
 import (
+	"net/http"
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
@@ -75,5 +78,72 @@ await assert.rejects(client.put('node', 'refused', { priority: 128 }), { status:
 		if err != nil || lease.Granted.Round(time.Minute) != time.Hour {
 			t.Errorf("%s: the delay is %v, %v; want an hour", name, lease.Granted, err)
 		}
+	}
+}
+
+func TestScriptsWaitThroughAPauseAndFailItemsPermanently(t *testing.T) {
+	t.Parallel()
+	prereq.Programs(t, "python3", "node")
+	h := newScriptHost(t)
+	const python = `import muster
+client = muster.Client()
+class BadAddress(muster.PermanentError): pass
+def handle(item):
+    if item.value == b"bad":
+        raise BadAddress("no such user")
+    if item.attempt == 1:
+        raise ValueError("try again")
+    client.stop()
+client.work("python3", handle)`
+	const node = `import { Client, PermanentError } from '../../../sdk/node/muster.mjs'
+const client = new Client()
+class BadAddress extends PermanentError {}
+await client.work('node', async (item) => {
+  if (String(item.value) === 'bad') throw new BadAddress('no such user')
+  if (item.attempt === 1) throw new Error('try again')
+  client.stop()
+})`
+
+	c := must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{h.memberURL}}))
+	defer c.Close()
+	ctl := func(args ...string) string {
+		args = append([]string{"ctl", "--endpoints", h.memberURL}, args...)
+		return string(must[[]byte](t)(exec.CommandContext(t.Context(), muster, args...).Output()))
+	}
+	for _, command := range [][]string{{"python3", "-c", python}, {"node", "--input-type=module", "--eval", node}} {
+		name := command[0]
+		path := "/v1/queues/" + name
+		wantText(t, h.send(http.MethodPut, path+"/pause?by=ann&reason=repairs"), `"by":"ann"`)
+		must[[]string](t)(queue.New(c, name).Put(t.Context(),
+			queue.Message{Value: []byte("bad"), Priority: 1}, queue.Message{Value: []byte("flaky")}))
+		worker := h.start(h.agentURL, command...)
+		h.await(path, `"ready":2,"working":0,"delayed":0,"dead":0,"consumers":1`, true)
+		wantText(t, ctl("queue", "list", name), " by ann: repairs\n")
+
+		h.send(http.MethodDelete, path+"/pause")
+		if state := worker.Wait(t, time.Minute); !state.Success() {
+			t.Fatalf("%s ended with %v", name, state)
+		}
+		left := h.send(http.MethodGet, path+"/items")
+		if strings.Count(left, `"state"`) != 1 {
+			t.Errorf("%s has left %s, want one item", name, left)
+		}
+		wantText(t, left, `"state":"dead"`, `"attempts":1`, "no such user")
+	}
+
+	for range 15 {
+		h.send(http.MethodPut, "/v1/queues/flapping/pause")
+		h.send(http.MethodDelete, "/v1/queues/flapping/pause")
+	}
+	h.send(http.MethodPut, "/v1/queues/last/pause")
+	var history string
+	cluster.Eventually(t, time.Minute, 50*time.Millisecond, "the history has the last pause", func() bool {
+		history = ctl("history", "--kind", "change")
+		return strings.Contains(history, "queue pause last")
+	})
+	wantText(t, history, `queue pause node by="ann" reason="repairs"`)
+	wantText(t, history, "queue resume node")
+	if n := strings.Count(history, "flapping"); n != 20 {
+		t.Errorf("the history has %d events of a queue that is paused all the time, want 20", n)
 	}
 }

@@ -148,7 +148,7 @@ func routes() []route {
 		{method: post, path: item + "/ack", id: "ackItem", summary: "Acknowledge a processed item and remove it", query: held, empty: done, serve: (*call).ack},
 		{
 			method: post, path: item + "/nack", id: "nackItem", summary: "Requeue an item",
-			query: []*param{lease, nackDelay, reason, maxAttempts, permanent}, empty: done, serve: (*call).nack,
+			query: []*param{lease, nackDelay, reason, permanent, maxAttempts}, empty: done, serve: (*call).nack,
 		},
 		{
 			method: get, path: queues + "/items", id: "listItems", summary: "List a queue's items, in any state",

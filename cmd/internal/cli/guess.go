@@ -13,7 +13,7 @@ import (
 
 const (
 	maxGuesses = 3  // more candidates than this are no help
-	maxListed  = 10 // the largest group whose commands fit in a message
+	maxListed  = 11 // the largest group whose commands fit in a message
 )
 
 // guessCommand returns advice for words, which follow cmd but name none of its subcommands. It

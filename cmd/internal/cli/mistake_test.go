@@ -39,17 +39,18 @@ func TestAMistakeLeadsToTheRightCommand(t *testing.T) {
 		"muster ctl deregister web/a": "try 'muster ctl service deregister'",
 
 		// habits
-		"muster status":                     "try 'muster ctl doctor'",
-		"muster ctl host get h1":            "try 'muster ctl node show'",
-		"muster ctl hosts":                  "try 'muster ctl node list'",
-		"muster ctl queue push q x":         "try 'muster ctl queue put'",
-		"muster ctl queue pop q":            "try 'muster ctl queue take'",
-		"muster ctl service get web":        "try 'muster ctl service show'",
-		"muster ctl node uncordon h1":       "try 'muster ctl node resume'",
-		"muster ctl sub t":                  "try 'muster ctl topic subscribe'",
-		"muster ctl service list --json":    "try -w json",
-		"muster ctl get a -recurse":         "try " + keyPrefix,
-		"muster ctl queue frobnicate --all": "its commands are dead, list, peek, put, replay, stats, take",
+		"muster status":                  "try 'muster ctl doctor'",
+		"muster ctl host get h1":         "try 'muster ctl node show'",
+		"muster ctl hosts":               "try 'muster ctl node list'",
+		"muster ctl queue push q x":      "try 'muster ctl queue put'",
+		"muster ctl queue pop q":         "try 'muster ctl queue take'",
+		"muster ctl service get web":     "try 'muster ctl service show'",
+		"muster ctl node uncordon h1":    "try 'muster ctl node resume'",
+		"muster ctl sub t":               "try 'muster ctl topic subscribe'",
+		"muster ctl service list --json": "try -w json",
+		"muster ctl get a -recurse":      "try " + keyPrefix,
+		"muster ctl queue frobnicate --all": "its commands are cancel, dead, expedite, list, pause, peek, put, " +
+			"replay, resume, stats, take",
 
 		// etcdctl's v2 commands
 		"muster ctl set /k $v":            "try 'muster ctl put'; " + v2 + "muster ctl --api 2 set /k '$v'",

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"reflect"
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster/internal/base/openapi"
 )
@@ -12,7 +13,8 @@ type object = map[string]any
 
 // OpenAPI returns an OpenAPI 3.1 document for the routes, as JSON.
 func OpenAPI() []byte {
-	schemas, paths := openapi.Schemas{All: object{}}, map[string]object{}
+	scalars := map[reflect.Type]object{reflect.TypeFor[time.Time](): {"type": "string", "format": "date-time"}}
+	schemas, paths := openapi.Schemas{All: object{}, Scalars: scalars}, map[string]object{}
 	for _, r := range routes() {
 		op := object{"operationId": r.id, "summary": r.summary, "parameters": r.parameters(), "responses": r.responses(schemas)}
 		if r.request != nil {

@@ -3,11 +3,13 @@ package httpapi_test
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/recipes/httpapi"
 )
 
 type itemPage struct {
@@ -115,4 +117,19 @@ func TestWorkersWaitThroughAPause(t *testing.T) {
 	r.want(204, "DELETE queues/q/pause")
 	equal(t, "attempts", (<-early).Attempt+(<-late).Attempt, 2)
 	equal(t, "pause", paused(), nil)
+}
+
+func TestOpenAPIDescribesADueTimeAsAnOptionalString(t *testing.T) {
+	var doc struct {
+		Components struct {
+			Schemas map[string]struct {
+				Properties map[string]struct{ Type, Format string }
+				Required   []string
+			}
+		}
+	}
+	must.Do(t, json.Unmarshal(httpapi.OpenAPI(), &doc))
+	item := doc.Components.Schemas["ListedItem"]
+	equal(t, "schema", fmt.Sprint(item.Properties["due"]), "{string date-time}")
+	equal(t, "required", slices.Contains(item.Required, "due"), false)
 }

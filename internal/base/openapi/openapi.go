@@ -89,7 +89,7 @@ func (c Schemas) addFields(t reflect.Type, properties object) (required []string
 			s[only] = true
 		}
 		properties[name] = s
-		if options != "omitempty" {
+		if options != "omitempty" && options != "omitzero" {
 			required = append(required, name)
 		}
 	}

@@ -47,6 +47,9 @@ linters:
       require-specific: true
   exclusions:
     rules:
+      # Users' keys and archives are mostly X25519, the only kind that Debian's age-keygen makes.
+      - linters: [staticcheck]
+        text: 'SA1019: filippo\.io/age\.(ParseRecipients|GenerateX25519Identity|X25519Identity) '
       # Only the deterministic packages must not read the clock.
       - path-except: ^internal/base/interval/|^core/(mvcc|lease|membership|machine|spec|replica|simtest)/|^dnsserver/answer/|^internal/registry/sweep/(addresses|departures|evidence|hosts|kept|overdue|peers|services|state|takeovers)\.go$|_test\.go$
         linters: [forbidigo]

@@ -101,7 +101,7 @@ func (p pipedRun) awaitUnread() {
 	p.t.Helper()
 	must.Do(p.t, poll.Every(testTimeout, time.Millisecond, func() error {
 		if n, err := unix.IoctlGetUint32(int(p.Fd()), unix.TIOCINQ); n == 0 {
-			return fmt.Errorf("the pipe is empty (%v): %s", err, p.stderr)
+			return fmt.Errorf("the pipe is empty (%w): %s", err, p.stderr)
 		}
 		return nil
 	}))

@@ -183,7 +183,7 @@ test('no action is offered that the roles forbid', async (t) => {
   assert.equal(await offered('keys', { folder: '/' }), 'New key')
   assert.equal(await offered('keys', { folder: '/bank/' }), 'New key')
   await tab.sees('Export')
-  assert.equal(await offered('queues', { queue: '/shop/queue', view: 'dead' }), 'Retry all,Retry')
+  assert.equal(await offered('queues', { queue: '/shop/queue', view: 'dead' }), 'Retry all,Retry,Cancel item')
   assert.equal(await offered('queues', { queue: '/bank/queue', view: 'dead' }), '')
   await tab.sees('failed')
   assert.equal(await offered('locks', { prefix: '/bank/' }), '')

@@ -91,6 +91,7 @@ test('incidents with real processes', async (t) => {
     'a host with three services dies': failures.killedHost,
     'an agent gets an invalid service file': failures.invalidServiceFile,
     'a queue consumer fails': failures.failingConsumer,
+    'a subscriber keeps failing': failures.failingSubscriber,
     'a prefix reaches its quota': failures.fullQuota,
     'a member is killed': failures.killedMember,
   }

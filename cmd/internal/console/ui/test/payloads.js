@@ -67,10 +67,9 @@ test('a user who may only read', async (t) => {
     await tab.press('Next')
     await tab.sees('letter 21')
     const copy = tab.front.getByRole('button', { name: 'Copy as muster ctl' })
-    assert.match(await copy.getAttribute('title'), /queue peek/)
+    assert.match(await copy.getAttribute('title'), /queue peek \S+ --all/)
     await tab.press('Delayed 1')
     await tab.sees('bounced')
-    assert.equal(await copy.count(), 0)
     assert.match(await tab.page.getByRole('row').last().innerText(), /^bounced\s+mailbox full\s+(59|60) min\s+1\s/)
   })
 

@@ -1,9 +1,10 @@
-// Changes to locks and work queues.
+// Changes to locks, work queues and the cursors of topics.
 import { t } from '../lib/i18n'
 import { type Bytes, encode, fromBase64, hex, type Key, keyBytes, keyFromBase64 } from '../lib/text'
 import { quorum } from './connection'
-import { get, Refusal } from './http'
+import { get, hasStatus, Refusal, withQuery } from './http'
 import { inspect, type Place } from './inspect'
+import { session } from './session'
 import { write } from './write'
 
 /** A dead letter. Its value may be only the beginning of the stored value, whose length is the size. */
@@ -11,13 +12,12 @@ export type DeadLetter = { id: string; attempts: number; reason: string; put: st
 
 type Listed = Omit<DeadLetter, 'value'> & { value?: string; value_base64?: string }
 
-/** The name is one segment of the path, although it may contain slashes and bytes that are not UTF-8. */
-function deadLettersPath(queue: Key) {
-  const segment = Array.from(keyBytes(queue), (byte) =>
-    /[\w-]/.test(String.fromCharCode(byte)) ? String.fromCharCode(byte) : `%${hex(byte)}`,
-  )
-  return `/v1/queues/${segment.join('')}/dead`
-}
+/** A name is one segment of a path, although it may contain slashes and bytes that are not UTF-8. */
+const segment = (name: Key) =>
+  Array.from(keyBytes(name), (byte) => (/[\w-]/.test(String.fromCharCode(byte)) ? String.fromCharCode(byte) : `%${hex(byte)}`)).join('')
+
+const queuePath = (queue: Key) => `/v1/queues/${segment(queue)}`
+const deadLettersPath = (queue: Key) => `${queuePath(queue)}/dead`
 
 async function listDeadLetters(queue: Key, query: { after?: string; limit: number }, signal: AbortSignal) {
   // Without a quorum, the member would make the request wait until it times out.
@@ -53,6 +53,44 @@ export async function retryDeadLetters(queue: Key) {
   }
 }
 
+/** Returns a handler that gives a conflict a message in the user's language, and rethrows other errors. */
+const onConflict = (message: string) => (error: unknown) => {
+  throw hasStatus(error, 409) ? new Error(message) : error
+}
+
+/** Cancels an item or makes it due, and reports whether there was anything to do. */
+export async function changeItem(queue: Key, id: string, change: 'cancel' | 'expedite') {
+  const { changed } = await write<{ changed: boolean }>('POST', `${queuePath(queue)}/items/${segment(id)}/${change}`).catch(
+    onConflict(t('Nothing was changed: a consumer has claimed this item.')),
+  )
+  return changed
+}
+
+/** Without a login, the member records the browser's address as the author. */
+export const pauseQueue = (queue: Key, reason: string) =>
+  write('PUT', withQuery(`${queuePath(queue)}/pause`, { by: session.value?.user, reason }))
+
+export const resumeQueue = (queue: Key) => write('DELETE', `${queuePath(queue)}/pause`)
+
+/** Names a cursor and its topic. */
+export type CursorName = { topic: Key; cursor: Key }
+
+const cursorPath = ({ topic, cursor }: CursorName) => `/v1/topics/${segment(topic)}/cursors/${segment(cursor)}`
+
+/** Moves a cursor past one message, and reports whether the cursor had not passed it yet. */
+export async function skipMessage(name: CursorName, seq: number) {
+  const { moved } = await write<{ moved: boolean }>('POST', withQuery(`${cursorPath(name)}/skip`, { seq })).catch(
+    onConflict(t('Nothing was changed: the cursor is no longer at this message.')),
+  )
+  return moved
+}
+
+/** Moves a cursor, so that its next message is the one with a number, or the next one to be published if `to` is "end". */
+export const seekCursor = (name: CursorName, to: string) =>
+  write('POST', withQuery(`${cursorPath(name)}/seek`, { to })).catch(
+    onConflict(t('Nothing was changed: this number is beyond the end of the topic.')),
+  )
+
 /** Deletes a holder's key, and reports whether it did. A key with the same name but another token belongs to a later holder, and stays. */
 export async function releaseHolder({ key, token }: Place) {
   const { succeeded } = await write<{ succeeded?: boolean }>('POST', '/v3/kv/txn', {
@@ -64,3 +102,6 @@ export async function releaseHolder({ key, token }: Place) {
 
 /** Returns the name that addresses a listed queue or topic. Routes and commands remove one trailing slash from a name. */
 export const addressOf = (listed: Key) => (listed === '' || listed.endsWith('/') ? `${listed}/` : listed)
+
+/** Returns the prefix of the keys of the queue or topic with this address. */
+export const prefixOf = (address: Key) => (address.endsWith('/') ? address : `${address}/`)

@@ -36,6 +36,7 @@ export type ProblemKind =
   | 'agent_stuck'
   | 'link_stale'
   | 'dead_letters'
+  | 'subscriber_failing'
   | 'config_stuck'
   | 'config_deleted'
   | 'config_rejected'
@@ -62,6 +63,9 @@ export type Problem = {
   member?: string
   dc?: string
   queue?: string
+  topic?: string
+  cursor?: string
+  seq?: number
   prefix?: string
   key?: string
 }
@@ -131,11 +135,13 @@ export type Lock = {
   holders: Place[]
   waiters: Place[]
 }
-export type Queue = { name: string; waiting_seconds?: number; holders: Place[]; waiters: Place[] } & Record<
+export type Pause = { by?: string; reason?: string; since?: string }
+export type Queue = { name: string; waiting_seconds?: number; paused?: Pause; holders: Place[]; waiters: Place[] } & Record<
   'ready' | 'claimed' | 'delayed' | 'dead' | 'consumers' | 'waiting',
   number
 >
-export type TopicCursor = { name: string; seq: number; lag: number }
+export type CursorFailure = { seq: number; attempts: number; error: string; since: string }
+export type TopicCursor = { name: string; seq: number; lag: number; failure?: CursorFailure }
 export type Topic = { name: string; messages: number; bytes: number; last: number; cursor_count: number; cursors: TopicCursor[] }
 export type Registration = {
   id: string
@@ -187,7 +193,7 @@ type Answers = Record<`explain/${Subject}`, Explanation> & {
   leases: Paged & { leases: Lease[] }
   locks: Paged & { locks: Lock[] }
   queues: Paged & { queues: Queue[] }
-  items: Head & { ready: number; delayed: number; items: QueueItem[]; next?: string }
+  items: Head & { ready: number; delayed: number; claimed: number; paused?: Pause; items: QueueItem[]; next?: string }
   topics: Paged & { topics: Topic[] }
   messages: Head & { count: number; messages: TopicMessage[]; next?: number; missing: Phrase[] }
   service: Head & { instances: Registration[] }

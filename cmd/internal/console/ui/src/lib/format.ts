@@ -6,6 +6,7 @@ import { language } from './preferences'
 const formats = computed(() => ({
   number: new Intl.NumberFormat(language.value, { maximumFractionDigits: 1 }),
   clock: new Intl.DateTimeFormat(language.value, { timeStyle: 'medium', hourCycle: 'h23' }),
+  minute: new Intl.DateTimeFormat(language.value, { dateStyle: 'medium', timeStyle: 'short', hourCycle: 'h23' }),
   date: new Intl.DateTimeFormat(language.value, { dateStyle: 'medium', timeStyle: 'medium', hourCycle: 'h23' }),
 }))
 
@@ -30,3 +31,6 @@ export function time(when?: string | number) {
   if (isNaN(date.getTime())) return '–'
   return formats.value[date.toDateString() === new Date().toDateString() ? 'clock' : 'date'].format(date)
 }
+
+/** Formats a time that was computed from a countdown, whose seconds would change with each response. */
+export const roughTime = (when: number) => formats.value.minute.format(when)

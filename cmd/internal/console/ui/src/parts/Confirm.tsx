@@ -9,6 +9,8 @@ import { Failure } from './Failure'
 type Props = {
   title: string
   verb: string
+  /** Names the button that closes the dialog, where "Cancel" could be taken for the change itself. */
+  dismiss?: string
   danger?: boolean
   command?: string
   action: () => Promise<unknown>
@@ -16,7 +18,7 @@ type Props = {
 }
 
 /** Asks before a change. The dialog stays open and shows the error if the change fails. */
-export function Confirm({ title, verb, danger, command, action, children }: Props) {
+export function Confirm({ title, verb, dismiss, danger, command, action, children }: Props) {
   const { submit, busy, error } = useSubmit(async () => {
     const { stillOpen } = await writeInDialog(action)
     if (stillOpen) closeDialog()
@@ -30,7 +32,7 @@ export function Confirm({ title, verb, danger, command, action, children }: Prop
         <div class="buttons">
           <CopyCommand command={command} />
           <button type="button" autofocus={danger} aria-disabled={busy} onClick={busy ? undefined : closeDialog}>
-            {t('Cancel')}
+            {dismiss ?? t('Cancel')}
           </button>
           <button class={danger ? 'primary danger' : 'primary'} aria-disabled={busy}>
             {verb}

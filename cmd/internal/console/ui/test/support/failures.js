@@ -204,6 +204,21 @@ export async function failingConsumer({ cluster, folder }) {
   }
 }
 
+export async function failingSubscriber({ cluster }) {
+  await cluster.ctl('topic', 'publish', 'orders', '1041')
+  const subscribe = () => cluster.ctl('topic', 'subscribe', 'orders', '--cursor=billing', '--', 'sh', '-c', 'exit 65').catch(() => {})
+  return {
+    kind: 'subscriber_failing',
+    subject: {},
+    names: /billing/,
+    cause: /exit status 65/,
+    details: 'orders',
+    fail: () => subscribe().then(subscribe),
+    known: () => when(async () => (await cluster.call('/v1/inspect/topics')).topics[0].cursors[0].failure.attempts > 1),
+    repair: () => cluster.ctl('topic', 'skip', 'orders', 'billing'),
+  }
+}
+
 export async function fullQuota({ cluster }) {
   await cluster.ctl('quota', 'set', '/uploads/', '--keys=2')
   await cluster.put('/uploads/a', '')

@@ -16,6 +16,7 @@ import { Page } from '../../parts/Page'
 import { Pager } from '../../parts/Pager'
 import { type Column, Table } from '../../parts/Table'
 import { DeadLetterDetails } from './DeadLetterDetails'
+import { CancelAction } from './ItemActions'
 import { RetryAll, RetryOne } from './Retry'
 
 const perPage = 20
@@ -38,6 +39,7 @@ function columnsFor(queue: Key): Column<DeadLetter>[] {
           <Action writes={{ prefix: `${queue}/` }} opens={<RetryOne queue={queue} id={letter.id} />}>
             {t('Retry')}
           </Action>
+          <CancelAction queue={queue} id={letter.id} value={letter.value} />
         </>
       ),
     },

@@ -18,14 +18,17 @@ export const valueColumn = (): Column<Payload> => ({
   cell: ({ value }) => shortValue(fromBase64(value)) || <span class="muted">{t('(empty)')}</span>,
 })
 
-/** Returns the column of buttons that open each row's details. */
-export const detailsColumn = <T,>(details: (row: T) => Parameters<typeof openDialog>[0]): Column<T> => ({
+/** Returns the column of buttons that open each row's details, followed by the row's actions. */
+export const detailsColumn = <T,>(details: (row: T) => Parameters<typeof openDialog>[0], actions?: Column<T>['cell']): Column<T> => ({
   title: t('Actions'),
   kind: 'actions',
   cell: (row) => (
-    <button aria-haspopup="dialog" onClick={() => openDialog(details(row))}>
-      {t('Details')}
-    </button>
+    <>
+      <button aria-haspopup="dialog" onClick={() => openDialog(details(row))}>
+        {t('Details')}
+      </button>
+      {actions?.(row)}
+    </>
   ),
 })
 

@@ -8,6 +8,7 @@ import { keyBytes, keyFromBase64, visible } from '../../lib/text'
 import { Card } from '../../parts/Card'
 import { CopyCommand } from '../../parts/CopyCommand'
 import { Facts } from '../../parts/Facts'
+import { PauseAction, PauseNotice } from './Pause'
 import { Places } from './Places'
 
 export function QueueCard({ queue }: { queue: Queue }) {
@@ -26,11 +27,13 @@ export function QueueCard({ queue }: { queue: Queue }) {
       <a class="button" href={link('keys', { prefix: `${name}/`, view: 'flat' })}>
         {t('Keys')}
       </a>
+      <PauseAction queue={address} pause={queue.paused} />
       <CopyCommand command={ctl('queue stats', [keyBytes(address)])} />
     </>
   )
   return (
     <Card title={<code>{name}</code>} actions={actions}>
+      <PauseNotice pause={queue.paused} />
       <div class="totals">
         <Facts
           of={[

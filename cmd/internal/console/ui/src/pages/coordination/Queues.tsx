@@ -18,7 +18,11 @@ import { QueueCard } from './QueueCard'
 export function Queues() {
   const { queue, view } = route.value.params
   if (queue && view === 'dead') return <DeadLetters key={queue} queue={typedKey(queue)} />
-  return queue ? <Items key={queue} queue={typedKey(queue)} state={view === 'delayed' ? view : 'ready'} /> : <QueueList />
+  return queue ? (
+    <Items key={queue} queue={typedKey(queue)} state={view === 'delayed' || view === 'claimed' ? view : 'ready'} />
+  ) : (
+    <QueueList />
+  )
 }
 
 function QueueList() {

@@ -1,15 +1,17 @@
+import { addressOf } from '../../api/coordination'
 import type { Problem } from '../../api/inspect'
 import { instanceTarget, nodeTarget } from '../../api/registry'
 import { t } from '../../lib/i18n'
 import { link } from '../../lib/route'
 import { keyFromBase64 } from '../../lib/text'
 import { ExplainLink } from '../../parts/ExplainLink'
+import { SkipAction } from '../coordination/CursorActions'
 import { ForgetHostAction } from '../hosts/ForgetHost'
 import { ForgetServiceAction } from '../services/ForgetService'
 import { DrainAction, ResumeAction } from '../services/TrafficActions'
 
 /** Offers the actions that fit a problem. */
-export function ProblemActions({ problem: { kind, service, node, queue, remedy } }: { problem: Problem }) {
+export function ProblemActions({ problem: { kind, service, node, queue, topic, cursor, seq, remedy } }: { problem: Problem }) {
   const drained = remedy?.kind === 'remedy.service_resume' && remedy.args?.instance
   return (
     <div class="row">
@@ -24,6 +26,9 @@ export function ProblemActions({ problem: { kind, service, node, queue, remedy }
         <a class="button" href={link('queues', { queue: keyFromBase64(queue), view: 'dead' })}>
           {t('View dead letters')}
         </a>
+      )}
+      {kind === 'subscriber_failing' && seq && (
+        <SkipAction topic={addressOf(keyFromBase64(topic))} cursor={keyFromBase64(cursor)} seq={seq} />
       )}
       {service ? <ExplainLink kind="service" name={service} /> : node && <ExplainLink kind="node" name={node} />}
     </div>

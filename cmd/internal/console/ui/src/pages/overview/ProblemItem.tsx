@@ -13,7 +13,7 @@ import { ProblemActions } from './ProblemActions'
 type Subject = { icon: IconName; name: string; href: string }
 
 /** Returns links to the pages that show the details of a problem. */
-function subjectsOf({ kind, service, services = [], node, nodes = [], member, dc, queue, prefix, key, cause }: Problem) {
+function subjectsOf({ kind, service, services = [], node, nodes = [], member, dc, queue, topic, prefix, key, cause }: Problem) {
   const subjects: Subject[] = []
   const add = (icon: IconName, name: string, params = {}) => subjects.push({ icon, name, href: link(icon, params) })
   if (service) add('services', visible(service), { service, instance: cause?.args?.instance })
@@ -22,6 +22,7 @@ function subjectsOf({ kind, service, services = [], node, nodes = [], member, dc
     if (name !== service) add('services', visible(name), { service: name, dc: kind === 'link_stale' ? dc : undefined })
   if (dc) add('services', t('Data centre {name}', { name: dc }), { dc, service })
   if (queue) add('queues', keyFromBase64(queue), { prefix: keyFromBase64(queue) })
+  if (topic) add('topics', keyFromBase64(topic), { prefix: keyFromBase64(topic) })
   if (key) add('keys', keyFromBase64(key), { key: keyFromBase64(key) })
   if (prefix) add('keys', keyFromBase64(prefix), { folder: keyFromBase64(prefix) })
   if (kind.startsWith('backup_')) add('keys', t('Backup records'), { folder: '/muster/backup/archives/' })

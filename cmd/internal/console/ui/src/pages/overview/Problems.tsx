@@ -22,6 +22,7 @@ const kindNames = (): Record<ProblemKind, string> => ({
   agent_stuck: t('Stuck agents'),
   link_stale: t('Stale links'),
   dead_letters: t('Dead letters'),
+  subscriber_failing: t('Failing subscribers'),
   config_stuck: t('Stuck readers'),
   config_deleted: t('Deleted settings'),
   config_rejected: t('Rejected settings'),
@@ -104,7 +105,7 @@ export function Problems() {
           ) : null}
           <Gaps of={data} />
           {data.advice?.map(({ problem, remedy }) => (
-            <div key={problem.kind} class="failure" data-advice={problem.kind}>
+            <div key={problem.text} class="failure" data-advice={problem.kind}>
               <Notice>
                 {say(problem)} {withCommands(say(remedy))}
               </Notice>

@@ -48,7 +48,7 @@ func (s step) code() string {
 // listCommand matches a command that prints a list, unless its output goes to another command.
 var listCommand = regexp.MustCompile(
 	`^muster ctl ([a-z-]+ list|service show|role holders|queue dead|explain lock$|` +
-		`history|host-group |config status|member releases)[^|>]*$`)
+		`queue peek \S+ --all|history|host-group |config status|member releases)[^|>]*$`)
 
 var (
 	prompt     = regexp.MustCompile(`^([a-z][a-z0-9-]*)?\$ (.*)`)

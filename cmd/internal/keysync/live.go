@@ -88,6 +88,7 @@ type protector struct {
 
 	queues, topics map[string][]*Change // by prefix
 	sequences      map[string]*Change   // by key
+	pauses         map[string]*Change   // by prefix
 }
 
 // protectLive drops or rewrites the changes that would damage live records.
@@ -95,6 +96,7 @@ func (c Cluster) protectLive(ctx context.Context, p *Plan, since int64, used usa
 	k := &protector{
 		Cluster: c, plan: p, since: since, leases: leaseCache{},
 		queues: map[string][]*Change{}, topics: map[string][]*Change{}, sequences: map[string]*Change{},
+		pauses: map[string]*Change{},
 	}
 	for i := range p.Changes {
 		k.classify(&p.Changes[i], used[p.Changes[i].Key])
@@ -125,6 +127,11 @@ func (k *protector) classify(c *Change, use usage) {
 		k.queues[item.queue] = append(k.queues[item.queue], c)
 		return
 	}
+	if queue, ok := pausedQueue(c.Key); ok {
+		c.onlyIfMissing(record)
+		k.pauses[queue] = c
+		return
+	}
 	if topic, ok := topicOf(c.Key, value); ok {
 		k.topics[topic] = append(k.topics[topic], c)
 		if c.Key == topic+tailName {
@@ -139,7 +146,7 @@ func (k *protector) classify(c *Change, use usage) {
 		c.kind, k.sequences[c.Key] = sequence, c
 	case overrideKey.match(c.Key) && c.lease != 0:
 		c.onlyIfMissing(override)
-	case programRecord.match(c.Key), c.lease != 0, strings.HasSuffix(c.Key, "/"+keyspace.QueuePause),
+	case programRecord.match(c.Key), c.lease != 0,
 		barrierState.Match(value) && (c.Action != Update || barrierState.Match(c.Old)),
 		roundState.Match(value) && use != unused,
 		isNumber && use != unused && c.Action == Delete: // a semaphore's limit is otherwise a setting

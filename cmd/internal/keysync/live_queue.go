@@ -2,12 +2,14 @@ package keysync
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/musterhq/muster/internal/base/lazyregexp"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -66,7 +68,18 @@ func (c *Change) makeReady() {
 	c.Key, c.lease = it.queue+"ready/"+it.id, 0
 }
 
+// pausedQueue returns the prefix of the queue that key pauses.
+func pausedQueue(key string) (queue string, ok bool) {
+	name, ok := strings.CutSuffix(key, "/"+keyspace.QueuePause)
+	return name + "/", ok
+}
+
 func (k *protector) restoreQueues(ctx context.Context) error {
+	for queue, pause := range k.pauses {
+		if len(k.queues[queue]) == 0 {
+			pause.skip = InUse
+		}
+	}
 	for queue, changes := range k.queues {
 		if err := k.restoreQueue(ctx, queue, changes); err != nil {
 			return err
@@ -77,6 +90,9 @@ func (k *protector) restoreQueues(ctx context.Context) error {
 
 // restoreQueue keeps the changes that bring back whole items which the queue lacks. A claimed item
 // comes back as ready, because its consumer no longer knows of the claim.
+//
+// Whether a queue is paused is its current state. A pause therefore comes back only with the items
+// that it held, and only if the queue has no others, as after its deletion.
 func (k *protector) restoreQueue(ctx context.Context, queue string, changes []*Change) error {
 	hasValue, hasState := map[string]bool{}, map[string]bool{}
 	// The plan's prefix may cover only a part of the queue.
@@ -89,6 +105,8 @@ func (k *protector) restoreQueue(ctx context.Context, queue string, changes []*C
 	if err != nil {
 		return err
 	}
+	hasItems := len(hasState) > 0
+
 	for _, c := range changes {
 		it, _ := parseItemKey(c.Key)
 		if c.Action != Create || it.isState && hasState[it.id] {
@@ -116,6 +134,11 @@ func (k *protector) restoreQueue(ctx context.Context, queue string, changes []*C
 		if it, _ := parseItemKey(c.Key); c.skip == "" && (!hasValue[it.id] || !hasState[it.id]) {
 			c.skip = Partial
 		}
+	}
+
+	getsItems := slices.ContainsFunc(changes, func(c *Change) bool { return c.skip == "" })
+	if pause := k.pauses[queue]; pause != nil && (hasItems || !getsItems) {
+		pause.skip = InUse
 	}
 	return nil
 }

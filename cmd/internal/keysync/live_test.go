@@ -174,7 +174,28 @@ func TestADeletedQueueComesBackForItsIdleWorkers(t *testing.T) {
 	})
 }
 
-func TestGoingBackRestoresAPauseButEndsNone(t *testing.T) {
+func TestGoingBackLeavesAResumedQueueRunning(t *testing.T) {
+	eachWayBack(t, func(r *rig, mark func() func() *Plan) {
+		ctx, names := r.t.Context(), []string{"/app/empty", "/app/q"}
+		r.enqueue("/app/q", 0, "a")
+		r.enqueue("/app/q", time.Hour, "later")
+		for _, name := range names {
+			must.Do(r.t, queue.New(r.client, name).Pause(ctx, "ann", "migration"))
+		}
+		goBack := mark()
+		for _, name := range names {
+			must.Get(queue.New(r.client, name).Unpause(ctx))
+		}
+		got := r.work("/app/q")
+		r.expectItems(got, 5*time.Second, "a")
+
+		goBack()
+		r.expectItems(got, 5*time.Second, "a")
+		r.expect("/app/empty/", nil)
+	})
+}
+
+func TestGoingBackRestoresADeletedQueuesPauseButEndsNone(t *testing.T) {
 	eachWayBack(t, func(r *rig, mark func() func() *Plan) {
 		q, ctx := queue.New(r.client, "/app/q"), r.t.Context()
 		r.enqueue("/app/q", 0, "a")
@@ -186,7 +207,7 @@ func TestGoingBackRestoresAPauseButEndsNone(t *testing.T) {
 		r.expectItems(got, time.Second)
 
 		r.clear("/app/")
-		toPaused()
+		r.expectWarning(toPaused(), QueuePaused, 1)
 		r.expectItems(got, 5*time.Second)
 		must.Get(q.Unpause(ctx))
 		r.expectItems(got, time.Second, "a")

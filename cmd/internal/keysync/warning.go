@@ -19,6 +19,8 @@ const (
 	Siblings WarningKind = "siblings"
 	// QueueItems means that Count finished queue items come back. Examples holds the queues.
 	QueueItems WarningKind = "queue-items"
+	// QueuePaused means that Count queues come back paused. Examples holds the queues.
+	QueuePaused WarningKind = "queue-paused"
 	// TopicMessages means that Count messages come back. Examples holds the topics.
 	TopicMessages WarningKind = "topic-messages"
 	// NumbersUnknown means that Count topics or counters may have handed out higher numbers than the
@@ -61,6 +63,9 @@ func (w Warning) String() string {
 		return fmt.Sprintf("the prefix does not end in a slash, so it also matches %s (%s); add a slash to select one folder", examples, Keys(w.Count))
 	case QueueItems:
 		return fmt.Sprintf("this restores queue items (%d in %s); items that were already claimed or finished will be delivered again", w.Count, examples)
+	case QueuePaused:
+		return fmt.Sprintf("this restores the pause of %s (%s) with the items; only 'queue resume' ends it",
+			phrase.Count(w.Count, "queue"), examples)
 	case TopicMessages:
 		return fmt.Sprintf("this restores messages (%d in %s); subscribers that already received them will receive them again", w.Count, examples)
 	case NumbersUnknown:
@@ -144,6 +149,7 @@ func addExample(examples []string, key string) []string {
 func (p *Plan) warn(flagsHidden bool) {
 	siblings, items, hidden := Warning{Kind: Siblings}, Warning{Kind: QueueItems}, Warning{Kind: FlagsHidden}
 	messages, files, seen := Warning{Kind: TopicMessages}, Warning{Kind: V2Hidden}, map[string]bool{}
+	pauses := Warning{Kind: QueuePaused}
 	for _, c := range p.Changes {
 		if c.hides != "" && !seen[c.hides] {
 			seen[c.hides] = true
@@ -155,6 +161,9 @@ func (p *Plan) warn(flagsHidden bool) {
 		if it, ok := parseItemKey(c.Key); ok && it.isState {
 			items.add(strings.TrimSuffix(it.queue, "/"))
 		}
+		if queue, ok := pausedQueue(c.Key); ok {
+			pauses.add(strings.TrimSuffix(queue, "/"))
+		}
 		if topic, _, ok := parseMessageKey(c.Key); ok {
 			messages.add(strings.TrimSuffix(topic, "/"))
 		}
@@ -162,7 +171,7 @@ func (p *Plan) warn(flagsHidden bool) {
 			hidden.Count++
 		}
 	}
-	for _, w := range []Warning{siblings, items, messages, hidden, files} {
+	for _, w := range []Warning{siblings, items, pauses, messages, hidden, files} {
 		if w.Count > 0 {
 			p.Warnings = append(p.Warnings, w)
 		}

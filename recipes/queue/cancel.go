@@ -137,12 +137,11 @@ func (q *Queue) locateHeld(ctx context.Context, rev int64, puts map[string]int64
 // moveOne moves the item at key if it has one of the given states, and returns its state.
 func (q *Queue) moveOne(ctx context.Context, key, to string, from []State) (State, error) {
 	for {
-		p, err := q.prepareMove(ctx, key)
+		p, err := q.prepareMove(ctx, key, to)
 		if err != nil || !slices.Contains(from, p.found) {
 			return p.found, err
 		}
 
-		p.to = to
 		t := q.moveTxn(p.move)
 		t.If, t.Then = append(t.If, p.txn.If...), append(t.Then, p.txn.Then...)
 		r, doubt, err := outcome.Txn(ctx, q.client, t)
@@ -159,7 +158,7 @@ func (q *Queue) moveOne(ctx context.Context, key, to string, from []State) (Stat
 	}
 }
 
-// A preparedMove is a move that lacks only its destination.
+// A preparedMove is a move with the state in which its item was found.
 type preparedMove struct {
 	move
 	found State
@@ -168,7 +167,7 @@ type preparedMove struct {
 }
 
 // prepareMove reads the item at key, and the keys that decide its state.
-func (q *Queue) prepareMove(ctx context.Context, key string) (p preparedMove, err error) {
+func (q *Queue) prepareMove(ctx context.Context, key, to string) (p preparedMove, err error) {
 	reads := []sdk.Op{sdk.OpGet(key)}
 	var marker string
 	if strings.HasPrefix(key, q.key(held)) {
@@ -184,8 +183,8 @@ func (q *Queue) prepareMove(ctx context.Context, key string) (p preparedMove, er
 	if !ok {
 		return p, errMoved
 	}
-	p.from, p.rev = kv, r.Header.Revision
-	if p.state, err = decode(kv); err != nil {
+	p.from, p.to, p.rev = kv, to, r.Header.Revision
+	if p.state, err = decode(kv); err != nil && to != nowhere { // an unreadable item can be deleted
 		return p, err
 	}
 	if marker == "" {
@@ -204,12 +203,12 @@ func (q *Queue) prepareMove(ctx context.Context, key string) (p preparedMove, er
 		return p, nil
 	default:
 		counter, _ := r.Results[3].Get.First()
-		p.found, p.txn = StateDelayed, q.withdraw(owner, counter, r.Results[4].Get.Count)
+		p.found, p.txn = StateDelayed, q.withdraw(owner, counter, r.Results[4].Get.Count == 1)
 		return p, nil
 	}
-	m, err := q.orphaned(kv)
+	m, _ := q.orphaned(kv) // it can fail only where decode has
 	p.found = stateAt(m.to)
-	return p, err
+	return p, nil
 }
 
 // stateAt returns the state of the items under ready/ or dead/.
@@ -223,15 +222,15 @@ func stateAt(place string) State {
 // withdrawals returns the key whose version counts the items that have left a delay before its end.
 func (q *Queue) withdrawals(marker string) string { return q.key(withdrawn, marker, "/count") }
 
-// withdraw returns what a transaction must include to take one of n items from a running delay. It
-// keeps the counts true on which orphans.go relies.
-func (q *Queue) withdraw(marker, counter sdk.KV, n int64) sdk.Txn {
+// withdraw returns what a transaction must include to take items from a running delay, which
+// may leave it empty. It keeps the counts true on which orphans.go relies.
+func (q *Queue) withdraw(marker, counter sdk.KV, leavesEmpty bool) sdk.Txn {
 	key := q.withdrawals(marker.Key[len(q.key(marks)):])
-	// Whatever changes n writes one of these two keys.
+	// Whatever changes the number of items writes one of these two keys.
 	t := sdk.Txn{
 		If: []sdk.Cmp{sdk.CmpMod(marker.Key, "=", marker.ModRevision), sdk.CmpMod(key, "=", counter.ModRevision)},
 	}
-	if n == 1 {
+	if leavesEmpty {
 		// The lease stays, because a producer may be about to use it.
 		t.Then = []sdk.Op{sdk.OpDelete(marker.Key), sdk.OpDelete(key)}
 	} else {

@@ -34,7 +34,8 @@ const (
 // Items yields the items that have one of the given states, or all if none is given. It yields them
 // in the order of their IDs, which is the order of delivery, and skips the IDs that do not sort after
 // the given one. An item appears at most once, even if its state changes meanwhile. Items needs only
-// the permission to read, and ends after the first error.
+// the permission to read, and ends after the first error. A malformed item is not an error: its
+// Reason says so, and it can be canceled.
 func (q *Queue) Items(ctx context.Context, after string, states ...State) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		l := &listing{entryReader: entryReader{Queue: q}, after: after, yield: yield}
@@ -102,7 +103,11 @@ func (l *listing) yieldPage(ctx context.Context, rev int64, places []queueitem.P
 	byID := map[string]queueitem.Place{}
 	for i, p := range places {
 		kv, _ := results[i].First()
-		if r, err := p.Describe(kv.Value); err == nil { // otherwise yieldAll reports the error
+		r, err := p.Describe(kv.Value)
+		if err != nil {
+			r = queueitem.Record{Reason: "its key holds a value that is " + err.Error(), Value: kv.Value}
+		}
+		if !errors.Is(err, queueitem.ErrNewerFormat) { // which yieldAll reports
 			kv.Value = r.Encode()
 		}
 		if err := l.readDue(ctx, p.Delay); err != nil {

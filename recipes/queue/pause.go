@@ -3,6 +3,7 @@ package queue
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -19,8 +20,8 @@ type Pause = queueitem.Pause
 const maxAuthor = 256
 
 // Pause stops the delivery of items until [Queue.Unpause]. Once it has returned, no item is claimed.
-// Puts continue, claimed items can be settled, and consumers wait without an error. It also works in
-// a full store.
+// Puts continue, claimed items can be settled, and consumers wait without an error. From feature
+// level 6, it also works in a full store.
 //
 // by names the author in at most 256 bytes, and reason may have 1024. If the queue is already paused,
 // they replace the earlier ones.
@@ -39,6 +40,9 @@ func (q *Queue) Pause(ctx context.Context, by, reason string) error {
 			Then: []sdk.Op{sdk.OpPut(key, p.Encode())},
 			Else: []sdk.Op{sdk.OpGet(key)},
 		})
+		if errors.Is(err, sdk.ErrNoSpace) || errors.Is(err, sdk.ErrQuotaExceeded) {
+			err = fmt.Errorf("below feature level 6, a pause needs free space: %w", err)
+		}
 		if err != nil || r.Succeeded {
 			return q.describe(err)
 		}

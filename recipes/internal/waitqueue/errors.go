@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/musterhq/muster/internal/client/await"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -31,6 +33,10 @@ type Blocked = await.Blocked
 func CheckLeased(kv sdk.KV) error {
 	if kv.Lease != 0 {
 		return nil
+	}
+	if name, ok := strings.CutSuffix(kv.Key, "/"+keyspace.QueuePause); ok {
+		return fmt.Errorf("%w: %q is the pause of a work queue named %q; "+
+			"end it with 'muster ctl queue resume', or use another name", ErrUnrelated, kv.Key, name)
 	}
 	return fmt.Errorf("%w: %q has no lease and will never be released; "+
 		"it may hold the data of another recipe or program, so use another name", ErrUnrelated, kv.Key)

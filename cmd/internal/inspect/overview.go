@@ -44,6 +44,7 @@ type overview struct {
 	Alarms       []string          `json:"alarms"`
 	Members      []memberEntry     `json:"members"`
 	Missing      []phrase.Phrase   `json:"missing"`
+	FeatureLevel int               `json:"feature_level"`
 }
 
 type memberEntry struct {
@@ -55,6 +56,8 @@ type memberEntry struct {
 	PeerURLs   []string `json:"peer_urls"`
 	ClientURLs []string `json:"client_urls"`
 	Lag        uint64   `json:"lag"`
+	// SupportedLevel is the highest feature level that the member supports, if it has responded.
+	SupportedLevel int `json:"supported_level,omitempty"`
 	progress
 }
 
@@ -167,7 +170,7 @@ func (a *API) overview(ctx context.Context, _ *query) (any, error) {
 		ClusterID: membership.FormatID(st.ClusterID), Member: explain.MemberName(s.members, st.ID), Leader: explain.MemberName(s.members, st.Leader),
 		Term: st.Term, Rev: v.KV.Rev(), OldestRev: max(v.KV.CompactRev(), 1), Keys: v.KV.Keys(), Leases: v.Leases.Len(),
 		Used: st.InUse, Quota: st.Quota, Alarms: alarms(v), Members: []memberEntry{},
-		Hidden: list.HiddenCritical,
+		Hidden: list.HiddenCritical, FeatureLevel: int(v.Level),
 	}
 	var furthest uint64
 	for _, r := range s.replies {
@@ -182,6 +185,7 @@ func (a *API) overview(ctx context.Context, _ *query) (any, error) {
 		}
 		if h := s.replies[i].Health; h != nil {
 			entry.Reachable, entry.progress, entry.Lag = true, h.progress, furthest-h.Applied
+			entry.SupportedLevel = h.Vitals.Level
 		}
 		o.Members = append(o.Members, entry)
 	}

@@ -14,6 +14,8 @@ expect 'scanner is down' 'muster ctl queue list scan'
 #: before topic skip
 for _ in 1 2; do muster ctl topic subscribe orders --cursor billing -- false || true; done
 expect 'topic skip orders billing 2' 'muster ctl doctor'
+#: after queue cancel scan --all
+expect '^$' 'muster ctl queue peek scan --all'
 #: after del scan/
 expect '^$' 'muster ctl get scan/ --prefix'
 #: before lease revoke

@@ -44,7 +44,9 @@ seconds before it deletes a range, so that you can cancel with Ctrl-C. --range s
 
 Muster's own keys under /muster/ are kept, unless the range lies inside /muster/ or --include-system
 is given. Under the name etcdctl, the command deletes the whole range, as etcd's does. After deleting
-such keys, it prints the 'undo' command that brings them back.`,
+such keys, it prints the 'undo' command that brings them back.
+
+Deleting a queue's keys also ends its pause, with a warning. 'queue cancel --all' keeps the pause.`,
 		Example: `  muster ctl del greeting
   muster ctl del worker/ --prefix --prev-kv
   muster ctl del --range a c                        # a, ab, b, ..., not c`,
@@ -67,13 +69,16 @@ such keys, it prints the 'undo' command that brings them back.`,
 					return nil, err
 				}
 				v.noteSystemKept()
-				return delResult{joinDeletes(resp)}, nil
+				joined := joinDeletes(resp)
+				v.warnOfEndedPauses(ctx, req, joined)
+				return delResult{joined}, nil
 			}
 			resp, err := invoke(ctx, v, pb.NewKVClient, pb.KVClient.DeleteRange, req)
 			if err != nil {
 				return nil, err
 			}
 			undo.warnIfSystem(v, req, resp.Deleted, resp.Header.GetRevision())
+			v.warnOfEndedPauses(ctx, req, resp)
 			return delResult{resp}, nil
 		}),
 	}

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -197,6 +198,9 @@ func addItemLimit(cmd *cobra.Command, limit *int) {
 	cmd.Flags().IntVar(limit, "limit", 20, "maximum number of items to show (0: all)")
 }
 
+// maxExcerpt is more of a value than a line of a terminal can show.
+const maxExcerpt = 2 << 10
+
 // listItems prints up to limit items of the queue that args names.
 func (v *invocation) listItems(
 	ctx context.Context, args []string, limit int,
@@ -208,6 +212,17 @@ func (v *invocation) listItems(
 
 	return v.withQueue(ctx, args[0], func(ctx context.Context, q *queue.Queue) error {
 		r := entriesResult{Items: []itemLine{}}
+		flush := func() error {
+			defer func() { r.Items = r.Items[:0] }()
+			if withStates {
+				return v.print(v.listed(statesResult{r}, ifEmpty))
+			}
+			return v.print(v.listed(r, ifEmpty))
+		}
+
+		// The other formats need all items before they can print the first.
+		streams := !v.results.interactive && (v.g.format == "simple" || v.g.format == "fields")
+		n := 0
 		for e, err := range list(q, ctx) {
 			if err != nil {
 				return err
@@ -216,15 +231,21 @@ func (v *invocation) listItems(
 			if withStates {
 				line.State, line.Due = string(e.State), e.Due.Round(time.Second).UTC()
 			}
-			if r.Items = append(r.Items, line); len(r.Items) == limit {
+			if v.results.interactive && len(line.Value) > maxExcerpt {
+				line.Value = bytes.Clone(line.Value[:maxExcerpt])
+			}
+
+			r.Items = append(r.Items, line)
+			if n++; n == limit {
 				break
 			}
+			if streams {
+				if err := flush(); err != nil {
+					return err
+				}
+			}
 		}
-
-		if withStates {
-			return v.print(v.listed(statesResult{r}, ifEmpty))
-		}
-		return v.print(v.listed(r, ifEmpty))
+		return flush()
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -16,14 +17,51 @@ import (
 )
 
 func queueCancelCommand(g *globals) *cobra.Command {
-	return itemChangeCommand(g, &cobra.Command{
+	cmd := itemChangeCommand(g, &cobra.Command{
 		Use:   "cancel",
-		Short: "Delete items that no worker has claimed",
+		Short: "Delete items that no worker has claimed, or purge a queue",
 		Long: `Delete the ready, delayed or dead items with these IDs, and print their number. A canceled item is
 never delivered again. If an item is claimed or is not in the queue, the command cancels the others
-and fails. 'queue peek --all' lists the IDs.`,
-		Example: `  muster ctl queue cancel mail 7f-00000000004d2-9c3e11f20a00`,
+and fails. 'queue peek --all' lists the IDs.
+
+--all purges the queue: it deletes every item that is not claimed, and keeps a pause. Pause the
+queue first, or its workers take items meanwhile.
+
+A canceled item's --dedup-id stays in effect for its five minutes, so put its replacement with
+another one.`,
+		Example: `  muster ctl queue cancel mail 7f-00000000004d2-9c3e11f20a00
+  muster ctl queue cancel mail --all`,
 	}, (*queue.Queue).Cancel, queue.StateReady, queue.StateDelayed, queue.StateDead)
+
+	cmd.Use = "cancel NAME [ID...]"
+	all := cmd.Flags().Bool("all", false, "cancel all ready, delayed and dead items")
+	byID, purge := cmd.RunE, g.runPrinting(replayedResult{}, purgeQueue)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if *all {
+			return purge(cmd, args)
+		}
+		return byID(cmd, args)
+	}
+	return cmd
+}
+
+func purgeQueue(ctx context.Context, v *invocation, args []string) error {
+	if len(args) != 1 {
+		return badArgs("queue cancel --all needs one argument, the queue's name, and no IDs")
+	}
+	return v.withQueue(ctx, args[0], func(ctx context.Context, q *queue.Queue) error {
+		return v.finishWrite(ctx, func(ctx, _ context.Context) error {
+			n, err := q.CancelAll(ctx)
+			if err != nil && n == 0 {
+				return err
+			}
+			if s, _ := q.Stats(ctx); s.Working > 0 { // an error costs only the note
+				v.notef("Note: workers still hold %s, which will return to the queue on failure.\n",
+					phrase.Count(s.Working, "item"))
+			}
+			return cmp.Or(err, v.print(replayedResult{n}))
+		})
+	})
 }
 
 func queueExpediteCommand(g *globals) *cobra.Command {
@@ -102,7 +140,8 @@ func queuePauseCommand(g *globals) *cobra.Command {
 items finish, and workers wait. Repeating the command replaces the author and the reason.
 
 The pause appears in 'queue list', 'queue stats' and 'muster ctl history', and after an hour in
-'muster ctl doctor'. Workers, agents and members of release 0.9.0 ignore it.`,
+'muster ctl doctor'. Workers, agents and members of release 0.9.0 ignore it. If the cluster may have
+such a member, the command stores the pause and then fails. It cannot detect such workers or agents.`,
 		Example: `  muster ctl queue pause mail --reason "the provider is down"`,
 		RunE: g.runPrinting(pauseResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
@@ -110,9 +149,16 @@ The pause appears in 'queue list', 'queue stats' and 'muster ctl history', and a
 			}
 			return v.withQueue(ctx, args[0], func(ctx context.Context, q *queue.Queue) error {
 				return v.finishWrite(ctx, func(ctx, _ context.Context) error {
-					if err := q.Pause(ctx, author.author(), author.reason); errors.Is(err, sdk.ErrInvalid) {
+					switch err := q.Pause(ctx, author.author(), author.reason); {
+					case errors.Is(err, sdk.ErrInvalid):
 						return badArgs("%v", err)
-					} else if err != nil {
+					case errors.Is(err, sdk.ErrNoSpace), errors.Is(err, sdk.ErrQuotaExceeded):
+						return withHint(exitError, err,
+							"below feature level 6, a pause needs free space: finish the upgrade, or delete keys")
+					case err != nil:
+						return err
+					}
+					if err := v.checkPauseSupport(ctx); err != nil {
 						return err
 					}
 					v.noteRunningWork(ctx, q)
@@ -123,6 +169,50 @@ The pause appears in 'queue list', 'queue stats' and 'muster ctl history', and a
 	}
 	author.addAuthorFlags(cmd.Flags())
 	return cmd
+}
+
+// pauseLevel is the first feature level whose members all obey a pause.
+const pauseLevel = 6
+
+// featureLevels holds a subset of the fields of /v1/inspect/overview. Release 0.9.0 omits the levels.
+type featureLevels struct {
+	Level   int `json:"feature_level"`
+	Members []struct {
+		Name      string `json:"name"`
+		Supported int    `json:"supported_level"`
+	} `json:"members"`
+}
+
+// mayLack returns the names of the members that are not known to support the level.
+func (f featureLevels) mayLack(level int) (names []string) {
+	for _, m := range f.Members {
+		if max(f.Level, m.Supported) < level {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}
+
+// checkPauseSupport returns an error if a member may ignore pauses. Servers without an overview pass,
+// because etcd assigns no items.
+func (v *invocation) checkPauseSupport(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, v.g.commandTimeout)
+	defer cancel()
+	var levels featureLevels
+	if in, err := v.inspector(ctx); err == nil {
+		_ = in.get(ctx, "overview", nil, &levels) // after an error, levels is empty
+	}
+
+	names := levels.mayLack(pauseLevel)
+	if len(names) == 0 {
+		return nil
+	}
+	return &failure{
+		code: exitError,
+		text: "the pause is stored, but items may still be delivered: members of release 0.9.0 ignore it, " +
+			"and these may run that release: " + strings.Join(names, ", "),
+		hint: "finish the upgrade, or stop the queue's workers; 'queue resume' removes the pause",
+	}
 }
 
 // noteRunningWork says what a pause has not stopped, or that the queue's name may be mistyped.

@@ -93,13 +93,48 @@ func TestAQueueIsSteeredFromTheShell(t *testing.T) {
 		}
 	})
 
+	t.Run("a purge keeps the pause, and del says that it does not", func(t *testing.T) {
+		want(t, 0, "", "queue pause app/purged")
+		want(t, 0, "", "queue put app/purged a b")
+		want(t, 0, "", "queue put app/purged c --delay 1h")
+		want(t, 0, `^3\n$`, "queue cancel app/purged --all")
+		want(t, 0, "", "queue put app/purged d")
+		want(t, exitError, "queue is paused", "queue take app/purged --no-wait")
+
+		for _, del := range []string{"app/purged/ --prefix", "app --prefix", "app/purged/marks/paused"} {
+			want(t, 0, "", "queue pause app/purged")
+			r := &syncRig{T: t, endpoint: endpoint, asMuster: true}
+			r.ok("del "+del, "ended the pause of queue app/purged,")
+		}
+	})
+
+	t.Run("a lock that a pause blocks names the remedy", func(t *testing.T) {
+		want(t, 0, "", "queue pause mistaken")
+		want(t, exitError, "queue resume", "lock mistaken --no-wait -- true")
+	})
+
 	t.Run("bad arguments are rejected", func(t *testing.T) {
 		for _, args := range []string{
-			"queue cancel q", "queue expedite q", "queue pause", "queue resume a b",
+			"queue cancel q", "queue cancel q id --all", "queue expedite q", "queue pause", "queue resume a b",
 			"queue pause q --reason " + strings.Repeat("x", 2000), "queue take q --permanent-exit-code 65",
 			"queue take q --permanent-exit-code 0 -- true", "queue take q --permanent-exit-code 256 -- true",
 		} {
 			want(t, exitArgs, "", args)
 		}
 	})
+}
+
+func TestAPauseIsInDoubtOnlyIfAMemberMayBeOld(t *testing.T) {
+	for overview, want := range map[string]string{
+		`{"members":[{"name":"a"}]}`: "a",
+		`{"feature_level":5,"members":[{"name":"a","supported_level":6},{"name":"b","supported_level":5}]}`: "b",
+		`{"feature_level":5,"members":[{"name":"held","supported_level":6}]}`:                               "",
+		`{"feature_level":6,"members":[{"name":"down"}]}`:                                                   "",
+	} {
+		var levels featureLevels
+		must.Do(t, json.Unmarshal([]byte(overview), &levels))
+		if got := strings.Join(levels.mayLack(pauseLevel), " "); got != want {
+			t.Errorf("%s: got %q, want %q", overview, got, want)
+		}
+	}
 }

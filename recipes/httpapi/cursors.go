@@ -26,6 +26,8 @@ type ignoredSave struct {
 
 type trimResult struct {
 	Deleted int64 `json:"deleted" doc:"The number of messages that were deleted."`
+
+	Warning string `json:"warning,omitempty" doc:"Which cursors could not be moved, and why."`
 }
 
 func (c *call) readCursor(ctx context.Context, name string) (sdk.GetResult, error) {
@@ -122,8 +124,12 @@ func (c *call) moveCursor(
 }
 
 func (c *call) trim(ctx context.Context) error {
-	deleted, err := topic.New(c.cfg.Client, c.name).Trim(ctx, c.numbers[trimKeep])
-	return c.respond(trimResult{deleted}, explainMissing(err))
+	report, err := topic.New(c.cfg.Client, c.name).TrimAndReport(ctx, c.numbers[trimKeep])
+	result := trimResult{Deleted: report.Deleted}
+	if report.Unmoved != nil {
+		result.Warning = report.Unmoved.Error()
+	}
+	return c.respond(result, explainMissing(err))
 }
 
 // explainMissing gives a missing topic or cursor the status 404, with its own text.

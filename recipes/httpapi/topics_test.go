@@ -175,7 +175,11 @@ func TestAStreamFollowsItsCursor(t *testing.T) {
 	r.want(200, "POST "+cursor+"/skip?seq=0")
 	r.want(204, "PUT "+cursor+"?id="+second)
 
+	plain := r.subscribe("topics/t?from=oldest").next("message").eventID
+	resumed := r.resume("topics/t", first).next("message").eventID
 	r.want(200, "POST "+cursor+"/seek?to=1")
+	r.want(200, "PUT "+cursor+"?id="+plain)
+	r.want(200, "PUT "+cursor+"?id="+resumed)
 	again := s.next("message")
 	equal(t, "after the seek", again.Value, "a")
 	r.want(200, "PUT "+cursor+"?id="+second)

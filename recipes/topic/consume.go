@@ -287,7 +287,7 @@ func (r *receiver) attempt(m Message) error {
 		r.current, r.cancel = context.WithCancelCause(r.handling)
 	}
 	r.sub.follower.listen(func() {
-		if mark, ok := r.passedBy(m); ok && (mark.Replaces(m.Epoch) || m.Seq > mark.Trimmed) {
+		if mark, ok := r.passedBy(m); ok && isRejected(mark, m) {
 			r.cancel(errMoved)
 		}
 	})

@@ -22,7 +22,8 @@ const lastSaveTime = 3 * time.Second
 // several subscribers of one cursor; [Topic.Consume] does.
 //
 // Save does not undo a move. It does nothing if m was delivered before a [Topic.Seek], or precedes
-// the position to which the cursor was last moved.
+// the position to which the cursor was last moved. A message without an Epoch counts as delivered
+// before a seek if it was published before it.
 //
 // Save waits through an outage until ctx ends. If ctx can never end, as with [context.Background],
 // Save fails when no member has accepted the write within the client's timeout.

@@ -10,6 +10,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/musterhq/muster/internal/protocol/cursorvalue"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/recipes/lock"
@@ -27,9 +28,11 @@ func (r *rig) cursor() sdk.KV {
 
 // saved returns the sequence number in the cursor "c", or -1 if it does not exist.
 func (r *rig) saved() int {
-	seq := -1
-	_, _ = fmt.Sscan(string(r.cursor().Value), &seq)
-	return seq
+	v, err := cursorvalue.Parse(r.cursor().Value)
+	if err != nil {
+		return -1
+	}
+	return int(v.Seq)
 }
 
 // outage makes the matching calls fail for d, as if the cluster had no leader.

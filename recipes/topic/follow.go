@@ -152,6 +152,7 @@ func (s *subscription) applyMove(ctx context.Context) error {
 	if v.Epoch != 0 {
 		s.epoch = v.Epoch
 	}
+	here.Epoch = s.epoch
 	if s.isForeign(s.history) || (!isSeek && !v.Rejects(here)) {
 		return nil
 	}
@@ -164,10 +165,47 @@ func (s *subscription) applyMove(ctx context.Context) error {
 	if missed > 0 {
 		return s.gap(v.Seq, missed, v.Revision)
 	}
-	if isSeek {
-		return s.read(ctx, false) // a watch would search the history since that message
+	if !isSeek {
+		return nil
 	}
-	return nil
+
+	// A watch would search the history since that message, but only a watch finds it if a limit has
+	// trimmed it since the seek.
+	if next, err := s.findBefore(ctx, s.seq+1); err == nil && next.Seq > s.seq {
+		return nil
+	}
+	return s.read(ctx, false)
+}
+
+// isRejected reports whether a skip or a seek has passed m. A trim rejects no message.
+func isRejected(mark cursorvalue.Mark, m Message) bool {
+	d := m.delivery()
+	return mark.Follows(d) || (mark.Passes(d) && m.Seq > mark.Trimmed)
+}
+
+// AwaitMove waits until [Topic.Skip] or [Topic.Seek] has moved the named cursor from m, which a
+// subscription of that cursor has delivered. The subscriber can then stop its work on m, as
+// [Topic.Consume] does. AwaitMove waits through outages, and returns an error when ctx ends.
+func (t *Topic) AwaitMove(ctx context.Context, cursor string, m Message) error {
+	_, v, rev, err := t.readCursor(ctx, cursor)
+	if err != nil && !errors.Is(err, ErrNoCursor) {
+		return t.describe(err)
+	}
+
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	f := new(follower)
+	f.latest.Store(&v)
+	f.listen(func() {
+		if isRejected(f.latest.Load().Mark, m) {
+			cancel(errMoved)
+		}
+	})
+	f.run(ctx, t, cursor, rev)
+	if errors.Is(context.Cause(ctx), errMoved) {
+		return nil
+	}
+	return t.describe(stopReason(ctx))
 }
 
 // takeBack makes the last delivery count as not made, so that a trim reports it in its gap.

@@ -28,17 +28,21 @@ type Move struct {
 // Skip moves the named cursor past message seq, which must be its next message or the one whose
 // failure is recorded. Otherwise it returns [ErrPosition]. If the cursor has passed that message,
 // Skip does nothing, so it is safe to repeat. If seq is 0, it skips the message or gap whose failure
-// is recorded.
+// is recorded, unless the cursor's last move was a skip: a repeated call must not skip another one.
 func (t *Topic) Skip(ctx context.Context, cursor string, seq int64) (Move, error) {
 	if seq < 0 || seq == End {
 		return Move{}, t.describe(fmt.Errorf("%w: %d is not the number of a message", sdk.ErrInvalid, seq))
 	}
-	next, err := t.findBefore(ctx, seq+1)
+	next, err := t.findAfter(ctx, seq)
 	if err != nil {
 		return Move{}, t.describe(err)
 	}
 
 	move, err := t.move(ctx, cursor, next, func(v cursorvalue.Value, at int64) (cursorvalue.Value, error) {
+		if seq == 0 && v.Failure.Seq != 0 && v.IsSkip() {
+			return v, fmt.Errorf("%w: cursor %s has already skipped message %d; to skip another, specify %d",
+				ErrPosition, cursor, v.Floor, v.Failure.Seq)
+		}
 		if seq == 0 {
 			seq = v.Failure.Seq // a retry must not select a later failure
 		}
@@ -122,6 +126,35 @@ func (t *Topic) findBefore(ctx context.Context, seq int64) (location, error) {
 	return l, nil
 }
 
+// findAfter returns the position after message seq, even if that was trimmed, so that a subscriber
+// still finds the later messages that are only in the store's history.
+func (t *Topic) findAfter(ctx context.Context, seq int64) (location, error) {
+	l, err := t.findBefore(ctx, seq+1)
+	if err != nil || l.Seq <= seq || seq == 0 {
+		return l, err
+	}
+
+	// Search for the first revision that is not compacted, and at which the tail had reached seq.
+	l.Seq = seq
+	for low := l.created; low < l.Revision; {
+		middle := low + (l.Revision-low)/2
+		r, err := outcome.Get(ctx, t.client, t.prefix+"tail", sdk.WithRev(middle))
+		var then tail
+		if kv, ok := r.First(); ok {
+			then, err = parseTail(kv)
+		}
+		switch {
+		case err != nil && !errors.Is(err, sdk.ErrCompacted):
+			return l, err
+		case then.Seq < seq:
+			low = middle + 1
+		default:
+			l.Revision = middle
+		}
+	}
+	return l, nil
+}
+
 // A change returns the new value of a cursor that was read at the given revision.
 type change func(v cursorvalue.Value, at int64) (cursorvalue.Value, error)
 
@@ -197,6 +230,7 @@ func (t *Topic) readCursor(ctx context.Context, name string) (kv sdk.KV, v curso
 // reports its failures itself.
 //
 // The first 1,024 bytes of the cause are stored, and all who may read the cursor can see them.
+// Credentials in URLs and values with names such as "password" are removed.
 // ReportFailure takes at most 3 s. A subscriber should continue if it fails, as it does without
 // permission or space.
 func (t *Topic) ReportFailure(ctx context.Context, cursor string, m Message, cause error) error {

@@ -24,6 +24,9 @@ type steered struct {
 	storedGap     bool  // a subscriber that starts is due a gap
 	floor         int64 // where the last move has put the cursor
 	seeks         int
+	sought        int64 // the last message at the time of the last seek
+	limit         int64 // the publishers' limit on the count, or 0
+	retained      int64 // the last message before the retained ones
 	deliveries    []pastDelivery
 
 	next   func() (topic.Message, error, bool) // nil while the subscriber is stopped
@@ -62,15 +65,26 @@ func (s *steered) receive() error {
 	return nil
 }
 
-// save saves one of the last deliveries, which may be from before any number of moves.
-func (s *steered) save(age int) error {
+// save saves one of the last deliveries, which may be from before any number of moves. Unless
+// follows is set, it is saved as if a subscription without the cursor had delivered it.
+func (s *steered) save(age int, follows bool) error {
 	if age >= len(s.deliveries) {
 		return nil
 	}
 	d := s.deliveries[len(s.deliveries)-1-age]
-	if d.seeks == s.seeks && d.Seq >= s.floor {
+	isCurrent := d.seeks == s.seeks
+	if !follows {
+		d.Epoch, isCurrent = 0, d.Seq > s.sought
+	}
+	if !follows && d.Missed != 0 {
+		return nil // a gap has no revision of its own
+	}
+	if isCurrent && d.Seq >= s.floor {
 		if s.next != nil && d.Seq > s.at {
 			return nil // the model's subscriber is never behind its cursor
+		}
+		if d.Seq < s.trimmed {
+			return nil // nor does it set the cursor back behind a trim that has not moved it
 		}
 		s.stored, s.storedGap = d.Seq, false
 	}
@@ -93,9 +107,9 @@ func (s *steered) skip(seq int64) error {
 
 func (s *steered) seek(seq int64) error {
 	s.history.Logf("seek %d", seq)
-	to := max(min(seq-1, s.last), s.trimmed)
+	to := max(min(seq-1, s.last), s.retained)
 	s.stored, s.floor, s.at, s.storedGap, s.dueGap = to, to, to, false, false
-	s.seeks++
+	s.seeks, s.sought = s.seeks+1, s.last
 	_, err := s.other.Seek(s.Context(), "c", seq)
 	return err
 }
@@ -103,6 +117,7 @@ func (s *steered) seek(seq int64) error {
 func (s *steered) trimTo(keep int64) error {
 	s.history.Logf("trim to %d messages", keep)
 	s.trimmed = max(s.trimmed, s.last-keep)
+	s.retained = max(s.retained, s.trimmed)
 	if s.stored < s.trimmed {
 		s.stored, s.floor, s.storedGap = s.trimmed, s.trimmed, true
 	}
@@ -117,11 +132,14 @@ func (s *steered) step(step modeltest.Step) error {
 	switch n := int64(step[1]); step[0] % 16 {
 	case 0, 1, 2:
 		s.last = s.publish("abc"[:1+n%3]).Seq
+		if s.limit > 0 {
+			s.retained = max(s.retained, s.last-s.limit)
+		}
 		s.history.Logf("publish up to %d", s.last)
 	case 3, 4, 5, 6, 7:
 		return s.receive()
 	case 8, 9, 10:
-		return s.save(int(n % 4))
+		return s.save(int(n%4), n%3 != 0)
 	case 11:
 		return s.skip(max(s.stored+n%3, 1))
 	case 12:
@@ -130,25 +148,29 @@ func (s *steered) step(step modeltest.Step) error {
 		}
 		return s.seek(1 + n%(s.last+1))
 	case 13:
-		return s.trimTo(n % 4)
+		return s.trimTo(n % 8)
 	case 14:
 		s.history.Logf("the subscriber stops")
 		s.stop()
 		s.next = nil
 	case 15:
+		if s.limit > 0 {
+			break // only the history has what the limit has trimmed
+		}
 		s.history.Logf("the history is compacted")
 		s.compact()
 	}
 	return nil
 }
 
-func playMoves(t *testing.T, h *modeltest.History) (err error) {
+func playMoves(t *testing.T, h *modeltest.History, limit int64) (err error) {
 	synctest.Test(t, func(t *testing.T) {
 		m := openMember(t, false)
 		store, subscriber := m.Client(t), m.Client(t)
-		r := &rig{T: t, store: store, mine: topic.New(subscriber, "t"), other: topic.New(store, "t")}
+		other := topic.New(store, "t", topic.WithMaxCount(limit))
+		r := &rig{T: t, store: store, mine: topic.New(subscriber, "t"), other: other}
 		r.expect(topic.FromCursor("c"), "")
-		s := &steered{rig: r, history: h, last: r.publish("a").Seq, stop: func() {}}
+		s := &steered{rig: r, history: h, limit: limit, last: r.publish("a").Seq, stop: func() {}}
 		defer func() { s.stop() }()
 
 		for step, ok := h.Next(); ok && err == nil; step, ok = h.Next() {
@@ -163,5 +185,13 @@ func playMoves(t *testing.T, h *modeltest.History) (err error) {
 }
 
 func TestMovesAndTrimsMatchTheModel(t *testing.T) {
-	modeltest.Check(t, modeltest.Size{Steps: 100, Runs: 20}, playMoves)
+	modeltest.Check(t, modeltest.Size{Steps: 100, Runs: 20}, func(t *testing.T, h *modeltest.History) error {
+		return playMoves(t, h, 0)
+	})
+}
+
+func TestMovesUnderALimitMatchTheModel(t *testing.T) {
+	modeltest.Check(t, modeltest.Size{Steps: 100, Runs: 20}, func(t *testing.T, h *modeltest.History) error {
+		return playMoves(t, h, 3)
+	})
 }

@@ -122,6 +122,11 @@ func TestAMoveTakesEffectOnce(t *testing.T) {
 		r.is(r.mine.ReportFailure(r.Context(), "c", all[0], errHandler), nil)
 		r.equal(r.failure(), cursorvalue.Failure{})
 		r.expect(topic.FromCursor("c"), "2:b 3:c")
+
+		r.is(r.mine.ReportFailure(r.Context(), "c", all[1], errHandler), nil)
+		_, err = r.mine.Skip(r.Context(), "c", 0)
+		r.is(err, topic.ErrPosition)
+		r.equal(must.Get(r.mine.Skip(r.Context(), "c", 2)), topic.Move{Next: 3, Moved: true})
 	})
 	run(t, "if the response to a seek is lost", func(r *rig) {
 		r.publish("ab")
@@ -139,6 +144,64 @@ func TestAMoveTakesEffectOnce(t *testing.T) {
 		must.Get(r.mine.Seek(r.Context(), "c", topic.End))
 		r.equal(r.Count("put t/cursors/c"), 5) // including the cursor's creation
 		r.equal(r.saved(), 6)
+	})
+}
+
+func TestAMoveKeepsWhatLimitsHaveTrimmed(t *testing.T) {
+	for _, batches := range []string{"b c d e f", "bc de f"} {
+		begin := func(r *rig) {
+			r.is(r.mine.Save(r.Context(), "c", r.publish("a")), nil)
+			r.publish(batches)
+		}
+		runBoth(t, "skip, "+batches, func(r *rig) {
+			begin(r)
+			must.Get(r.other.Skip(r.Context(), "c", 2))
+			r.expect(topic.FromCursor("c"), "3:c 4:d 5:e 6:f")
+		}, topic.WithMaxCount(2))
+		run(t, "skip after a compaction, "+batches, func(r *rig) {
+			begin(r)
+			r.compact()
+			must.Get(r.other.Skip(r.Context(), "c", 2))
+			r.expect(topic.FromCursor("c"), "4:-2 5:e 6:f")
+		}, topic.WithMaxCount(2))
+		run(t, "trim, "+batches, func(r *rig) {
+			begin(r)
+			r.trim(1000, 0)
+			r.expect(topic.FromCursor("c"), "2:b 3:c 4:d 5:e 6:f")
+			r.trim(4, 0)
+			r.expect(topic.FromCursor("c"), "2:-1 3:c 4:d 5:e 6:f")
+		}, topic.WithMaxCount(2))
+	}
+}
+
+func TestASubscriptionWithoutTheCursorDoesNotUndoASeek(t *testing.T) {
+	run(t, "", func(r *rig) {
+		r.publish("a b c")
+		followed := r.expect(topic.FromCursor("c"), "1:a 2:b 3:c")[0]
+		plain := r.expect(topic.FromOldest(), "1:a 2:b 3:c")[2]
+		must.Get(r.other.Seek(r.Context(), "c", 2))
+		r.publish("d")
+		resumed := r.expect(topic.FromMessage(followed), "2:b 3:c 4:d")
+		for _, m := range append(resumed, plain) {
+			r.is(r.mine.Save(r.Context(), "c", m), nil)
+			r.equal(r.saved(), 1)
+		}
+		r.expect(topic.FromCursorAfter("c", plain), "2:b 3:c 4:d")
+
+		r.is(r.mine.Save(r.Context(), "c", r.expect(topic.FromMessage(plain), "4:d")[0]), nil)
+		r.equal(r.saved(), 4)
+	})
+}
+
+func TestAReaderOfOnlyThePositionFindsTheGapOfATrim(t *testing.T) {
+	run(t, "", func(r *rig) {
+		r.is(r.mine.Save(r.Context(), "c", r.publish("a")), nil)
+		r.publish("b c")
+		r.trim(0, 3)
+		r.publish("d")
+		position, _, _ := strings.Cut(string(r.cursor().Value), " {")
+		r.set("t/cursors/c", position)
+		r.expect(topic.FromCursor("c"), "3:-2 4:d")
 	})
 }
 
@@ -178,8 +241,10 @@ func TestTrimMovesOnlyCursors(t *testing.T) {
 			r.publish("a")
 			r.expect(topic.FromCursor("c"), "1:a")
 			r.At("put t/cursors/c", refusal)
-			r.trim(0, 1)
-			r.trim(0, 0)
+			report := must.Get(r.mine.TrimAndReport(r.Context(), 0))
+			r.equal(report.Deleted, int64(1))
+			r.equal(strings.Contains(fmt.Sprint(report.Unmoved), `cannot move cursor "c"`), true)
+			r.equal(must.Get(r.mine.TrimAndReport(r.Context(), 0)), topic.TrimReport{Moved: 1})
 			r.expect(topic.FromCursor("c"), "1:-1")
 		})
 	}
@@ -204,6 +269,16 @@ func TestAFailureIsRecordedInTheCursor(t *testing.T) {
 
 		pass(time.Minute)
 		r.equal(string(r.cursor().Value), fmt.Sprint(2, p.got[0].Revision))
+	})
+	run(t, "without credentials", func(r *rig) {
+		r.publish("a")
+		m := r.expect(topic.FromCursor("c"), "1:a")[0]
+		const plain = "KeyError: 'customer' in order 12345678"
+		cause := errors.New(plain + ": postgres://app:hunter2@db/shop, host=db password=hunter2")
+		r.is(r.mine.ReportFailure(r.Context(), "c", m, cause), nil)
+		if got := r.failure().Error; strings.Contains(got, "hunter2") || !strings.HasPrefix(got, plain) {
+			r.Errorf("got %q", got)
+		}
 	})
 	run(t, "seldom in a tight loop", func(r *rig) {
 		r.publish("a")

@@ -39,8 +39,10 @@ func FromOldest() Start { return Start{oldest: true} }
 func FromRevision(rev int64) Start { return Start{rev: rev} }
 
 // FromMessage starts after a message or gap that an earlier subscription yielded. It uses only m's
-// Seq, Revision and History.
-func FromMessage(m Message) Start { return Start{rev: m.Revision, seq: m.Seq, history: m.History} }
+// Seq, Revision, History and Epoch.
+func FromMessage(m Message) Start {
+	return Start{rev: m.Revision, seq: m.Seq, history: m.History, epoch: m.Epoch}
+}
 
 // FromCursor starts after the message last passed to [Topic.Save] with this name.
 //
@@ -57,7 +59,7 @@ func FromCursor(name string) Start { return Start{cursor: name, unnamed: name ==
 // the cursor's moves, including those since m was delivered.
 func FromCursorAfter(name string, m Message) Start {
 	from := FromMessage(m)
-	from.cursor, from.unnamed, from.resumes, from.epoch = name, name == "", true, m.Epoch
+	from.cursor, from.unnamed, from.resumes = name, name == "", true
 	return from
 }
 
@@ -108,7 +110,7 @@ func (s *subscription) messages(ctx context.Context, from Start) iter.Seq2[Messa
 			}
 		}()
 
-		s.seq, s.history = -1, from.history
+		s.seq, s.history, s.epoch = -1, from.history, from.epoch
 		s.emit = func(m Message) error {
 			if err := stopReason(ctx); err != nil {
 				return err
@@ -165,7 +167,10 @@ func (s *subscription) start(ctx context.Context, from Start) error {
 	if err != nil && !errors.Is(err, ErrNoCursor) {
 		return err
 	}
-	s.epoch = cmp.Or(from.epoch, v.Epoch, cursorvalue.FirstEpoch)
+	if s.epoch == 0 && from.rev > v.Sought { // otherwise the seek is still to be followed
+		s.epoch = v.Epoch
+	}
+	s.epoch = cmp.Or(s.epoch, cursorvalue.FirstEpoch)
 	s.follow(ctx, from.cursor, v, rev)
 	return nil
 }

@@ -121,7 +121,8 @@ type Message struct {
 	// program that stores Seq and Revision for [FromMessage] should store History too.
 	History string
 	// Epoch identifies the cursor's last [Topic.Seek] before the delivery, so that [Topic.Save] can
-	// tell whether another has followed. It is 0 if the subscription has no cursor.
+	// tell whether another has followed. [FromMessage] passes it on. Otherwise it is 0 if the
+	// subscription has no cursor.
 	Epoch int64
 }
 

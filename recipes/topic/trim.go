@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 
 	"github.com/musterhq/muster/internal/protocol/cursorvalue"
@@ -20,28 +21,48 @@ const trimPageSize = 10_000
 // Trim deletes all but the newest keep messages, and returns how many it deleted. It ignores
 // messages that are published meanwhile, and fails if the topic does not exist. Numbering continues.
 //
-// Trim then moves the cursors that are behind the oldest message, and their subscribers get a gap.
+// Trim then moves the cursors that are behind the messages to keep, and their subscribers get a gap.
 // It leaves a cursor that a permission, a quota or a full store keeps it from writing, whose
-// subscribers can get the deleted messages until the next compaction.
+// subscribers can get the deleted messages until the next compaction. It logs that with
+// [slog.Default]; [Topic.TrimAndReport] returns it instead.
 //
 // Trim works in a full store. It deletes the oldest messages first, in several transactions if there
 // are many. After an error, it is safe to call Trim again.
 func (t *Topic) Trim(ctx context.Context, keep int64) (deleted int64, err error) {
+	report, err := t.TrimAndReport(ctx, keep)
+	if report.Unmoved != nil {
+		slog.WarnContext(ctx, "topic: trimmed without moving all cursors", "err", report.Unmoved)
+	}
+	return report.Deleted, err
+}
+
+// A TrimReport is the result of [Topic.TrimAndReport].
+type TrimReport struct {
+	// Deleted is the number of messages that were deleted.
+	Deleted int64
+	// Moved is the number of cursors that were moved.
+	Moved int
+	// Unmoved says which cursors could not be moved, and why. It is nil if there are none.
+	Unmoved error
+}
+
+// TrimAndReport is like [Topic.Trim], but also reports what happened to the cursors.
+func (t *Topic) TrimAndReport(ctx context.Context, keep int64) (report TrimReport, err error) {
 	if keep < 0 {
-		return 0, t.describe(fmt.Errorf("cannot keep %d messages; specify 0 or more", keep))
+		return report, t.describe(fmt.Errorf("cannot keep %d messages; specify 0 or more", keep))
 	}
 	r, err := outcome.Get(ctx, t.client, t.prefix+"tail")
 	if err != nil {
-		return 0, t.describe(err)
+		return report, t.describe(err)
 	}
 	var last tail
 	if kv, ok := r.First(); ok {
 		if last, err = parseTail(kv); err != nil {
-			return 0, t.describe(err)
+			return report, t.describe(err)
 		}
 	}
 	if last.Seq <= 0 {
-		return 0, t.describe(ErrNoTopic)
+		return report, t.describe(ErrNoTopic)
 	}
 
 	// The tail stays as it is. Its marks measure from the end of the log, so publishers treat the
@@ -50,29 +71,47 @@ func (t *Topic) Trim(ctx context.Context, keep int64) (deleted int64, err error)
 		page, err := outcome.Get(ctx, t.client, from,
 			sdk.WithRange(t.log(last.Seq+1)), sdk.WithKeysOnly(), sdk.WithLimit(trimPageSize))
 		if err != nil {
-			return deleted, t.describe(err)
+			return report, t.describe(err)
 		}
 		if page.Count <= keep {
-			return deleted, t.describe(t.moveTrimmedCursors(ctx))
+			err := t.moveTrimmedCursors(ctx, last.Seq-keep, &report)
+			return report, t.describe(err)
 		}
 		for _, kv := range page.KVs {
 			if _, _, ok := sequence.ParseKey(t.prefix, kv.Key); !ok {
-				return deleted, t.describe(fmt.Errorf("%w: %q is not a message", waitqueue.ErrUnrelated, kv.Key))
+				return report, t.describe(fmt.Errorf("%w: %q is not a message", waitqueue.ErrUnrelated, kv.Key))
 			}
 		}
 
 		n := min(page.Count-keep, int64(len(page.KVs)))
 		end := page.KVs[n-1].Key + "\x00"
 		if err := t.deleteUnchanged(ctx, from, end, r.Header.Revision); err != nil {
-			return deleted, t.describe(err)
+			return report, t.describe(err)
 		}
-		from, deleted = end, deleted+n
+		from = end
+		report.Deleted += n
 	}
 }
 
-// moveTrimmedCursors moves the cursors that are behind the oldest message.
-func (t *Topic) moveTrimmedCursors(ctx context.Context) error {
+// findTrimmed returns the position before the oldest message, but at most that after message limit.
+// A publisher's limits may have deleted later ones, which subscribers can still get.
+func (t *Topic) findTrimmed(ctx context.Context, limit int64) (location, error) {
 	oldest, err := t.findBefore(ctx, 0)
+	if err == nil && oldest.Seq > limit {
+		return t.findAfter(ctx, limit)
+	}
+	if oldest.Seq < oldest.last {
+		oldest.Revision++ // a subscriber of release 0.9.0 would get the messages of the previous one
+	}
+	return oldest, err
+}
+
+// moveTrimmedCursors moves the cursors past the deleted messages, up to message limit.
+func (t *Topic) moveTrimmedCursors(ctx context.Context, limit int64, report *TrimReport) error {
+	if limit <= 0 {
+		return nil
+	}
+	oldest, err := t.findTrimmed(ctx, limit)
 	if err != nil {
 		return err
 	}
@@ -80,10 +119,11 @@ func (t *Topic) moveTrimmedCursors(ctx context.Context) error {
 		return v.Trim(oldest.Position, at), nil
 	}
 
-	folder := t.cursor("")
+	folder, refused := t.cursor(""), 0
 	for from := folder; ; {
 		page, err := outcome.Get(ctx, t.client, from, sdk.WithRange(sdk.PrefixEnd(folder)), sdk.WithLimit(pageSize))
 		if isRefusal(err) {
+			report.Unmoved = t.describe(fmt.Errorf("cannot read the cursors to move them: %w", err))
 			return nil
 		}
 		if err != nil {
@@ -92,22 +132,31 @@ func (t *Topic) moveTrimmedCursors(ctx context.Context) error {
 
 		// The writes of a page share their syncs.
 		var moving sync.WaitGroup
-		errs := make([]error, len(page.KVs))
+		moves, errs := make([]Move, len(page.KVs)), make([]error, len(page.KVs))
 		for i, kv := range page.KVs {
 			from = kv.Key + "\x00"
 			if v, _ := cursorvalue.Parse(kv.Value); v.Seq >= oldest.Seq || !cursorvalue.Matches(kv.Value) {
 				continue
 			}
-			moving.Go(func() {
-				_, err := t.move(ctx, kv.Key[len(folder):], oldest, trim)
-				if !isRefusal(err) && !errors.Is(err, ErrNoCursor) {
-					errs[i] = err
-				}
-			})
+			moving.Go(func() { moves[i], errs[i] = t.move(ctx, kv.Key[len(folder):], oldest, trim) })
 		}
 		moving.Wait()
-		if err := cmp.Or(errs...); err != nil || !page.More {
-			return err
+
+		var failure error
+		for i, err := range errs {
+			switch {
+			case moves[i].Moved:
+				report.Moved++
+			case isRefusal(err):
+				refused++
+				report.Unmoved = t.describe(fmt.Errorf("cannot move cursor %q (%d in all): %w",
+					page.KVs[i].Key[len(folder):], refused, err))
+			case !errors.Is(err, ErrNoCursor):
+				failure = cmp.Or(failure, err)
+			}
+		}
+		if failure != nil || !page.More {
+			return failure
 		}
 	}
 }

@@ -65,16 +65,16 @@ func failureOf(value []byte) *cursorFailure {
 	return &cursorFailure{f.Seq, f.Attempts, clip.Valid(f.Error, cursorvalue.MaxError), since}
 }
 
-// failingSubscribers returns the cursors with a failure, of the topics that the caller may read.
+// failingSubscribers returns the cursors with a failure that the caller may read.
 func (a *API) failingSubscribers(r *reader) (failing []problem.Subscriber) {
 	_, names := a.recipes.recentNames(r)
 	for _, name := range names {
-		if !r.readable(prefix(name+"/")) || !r.hasTopic(name) {
+		if !r.readable(point(name+tailSuffix)) || !r.hasTopic(name) {
 			continue
 		}
 		folder := name + "/cursors/"
 		for rec := range r.at.Live(prefix(folder)) {
-			if f := failureOf(rec.Value()); f != nil {
+			if f := failureOf(rec.Value()); f != nil && r.readable(point(string(rec.Key()))) {
 				failing = append(failing, problem.Subscriber{
 					Topic: name, Cursor: string(rec.Key()[len(folder):]),
 					Seq: f.Seq, Attempts: f.Attempts, Error: f.Error, Since: f.Since,
@@ -121,6 +121,10 @@ func (r *reader) topic(name string) (e topicEntry, exists bool) {
 	for rec := range r.at.Live(prefix(folder)) {
 		position, _, ok := bytes.Cut(rec.Value(), []byte(" "))
 		if seq, err := strconv.ParseUint(string(position), 10, 63); ok && err == nil {
+			if bytes.Contains(rec.Value(), []byte(`"missed"`)) { // the position is beyond the stored number
+				v, _ := cursorvalue.Parse(rec.Value())
+				seq = uint64(max(v.Seq, 0))
+			}
 			// A cursor is ahead of the tail if the topic's numbers have started again.
 			lag := max(e.Last-int64(seq), 0)
 			e.Cursors = append(e.Cursors, cursorEntry{

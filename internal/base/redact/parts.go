@@ -37,6 +37,20 @@ func Parts(s string) (parts []string) {
 	return parts
 }
 
+// exceptionName matches the start of a text such as "KeyError: 'id'", which names no credential.
+var exceptionName = lazyregexp.New(`^\w+(?:Error|Exception):`)
+
+// Error is like [Note], but also removes the values with names such as "password". It is for the
+// error of a program whose secrets are unknown.
+func Error(s string) string {
+	return namedSecret.ReplaceAllStringFunc(Note(s), func(match string) string {
+		if exceptionName.MatchString(match) {
+			return match
+		}
+		return match[:strings.IndexAny(match, ":=> ")+1] + mark
+	})
+}
+
 func isSeparator(r rune) bool {
 	return unicode.IsSpace(r) || strings.ContainsRune(`"'&;,:=<>{}[]()\`, r)
 }

@@ -8,7 +8,10 @@
 //	4 17 {"v":1,"failure":{"seq":5,…}}              message 5 fails
 //	5 18 {"v":1,"at":30,"floor":5}                  it was skipped, at revision 30
 //	7 21 {"v":1,"at":30,"floor":5}                  message 7 was saved; a save of 4 is rejected
-//	2 15 {"v":1,"at":40,"epoch":77,"floor":2}       a seek; so is a save of any earlier delivery
+//	2 15 {"v":1,"at":40,"epoch":77,"floor":2,…}     a seek; so is a save of any earlier delivery
+//	2 21 {"v":1,"at":50,…,"missed":5}               a trim has moved it to message 7
+//
+// The stored SEQ is the position less the missed messages, so that those readers find the gap too.
 //
 // A save keeps the mark of the last move, so a change of the mark is always a move.
 package cursorvalue
@@ -20,6 +23,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/clip"
+	"github.com/musterhq/muster/internal/base/redact"
 )
 
 const version = 1
@@ -47,6 +51,7 @@ type Delivery struct {
 type Mark struct {
 	At      int64 `json:"at,omitzero"`      // the revision at which the last move read the cursor
 	Epoch   int64 `json:"epoch,omitzero"`   // of the last seek
+	Sought  int64 `json:"sought,omitzero"`  // the revision at which that seek read the cursor
 	Floor   int64 `json:"floor,omitzero"`   // the sequence number to which the last move set the cursor
 	Trimmed int64 `json:"trimmed,omitzero"` // a subscriber before this message is due a gap
 }
@@ -54,10 +59,19 @@ type Mark struct {
 // Replaces reports whether a seek has ended the given epoch.
 func (m Mark) Replaces(epoch int64) bool { return epoch != 0 && m.Epoch != 0 && epoch != m.Epoch }
 
+// Follows reports whether the last seek came after d. Without an epoch, that is assumed for all
+// messages that existed at the time.
+func (m Mark) Follows(d Delivery) bool {
+	return m.Replaces(d.Epoch) || (d.Epoch == 0 && m.Sought != 0 && d.Revision <= m.Sought)
+}
+
+// IsSkip reports whether the last move was a skip.
+func (m Mark) IsSkip() bool { return m.At != m.Sought && m.Floor != m.Trimmed }
+
 // Rejects reports whether saving d would undo a move. A message that is newer than the move can be
 // below the floor only because the topic's numbers have started again.
 func (m Mark) Rejects(d Delivery) bool {
-	return m.Replaces(d.Epoch) || (d.Seq < m.Floor && d.Revision <= m.At)
+	return m.Follows(d) || (d.Seq < m.Floor && d.Revision <= m.At)
 }
 
 // Passes reports whether a move has made it unnecessary to handle d.
@@ -101,7 +115,7 @@ func Parse(raw []byte) (Value, error) {
 	if !hasObject || json.Unmarshal(raw[len(numbers):], &stored) != nil || stored.Version != version {
 		return Value{Position: p}, nil
 	}
-	stored.Position = p
+	stored.Position = Position{p.Seq + stored.Missed, p.Revision}
 	return stored.Value, nil
 }
 
@@ -113,7 +127,7 @@ func Matches(raw []byte) bool {
 
 // Encode returns the stored form of v.
 func (v Value) Encode() []byte {
-	raw := fmt.Appendf(nil, "%d %d", v.Seq, v.Revision)
+	raw := fmt.Appendf(nil, "%d %d", v.Seq-v.Missed, v.Revision)
 	if v == (Value{Position: v.Position}) {
 		return raw
 	}
@@ -123,7 +137,7 @@ func (v Value) Encode() []byte {
 
 // Save returns the value after d was handled.
 func (v Value) Save(d Delivery) Value {
-	if v.Replaces(d.Epoch) {
+	if v.Follows(d) {
 		return v
 	}
 	if v.Rejects(d) {
@@ -165,7 +179,7 @@ func (v Value) Fail(d Delivery, reason string, now time.Time) Value {
 		return v
 	}
 	f.Revision, f.Attempts, f.Last = d.Revision, f.Attempts+1, now.Unix()
-	f.Error = clip.Valid(reason, MaxError)
+	f.Error = clip.Valid(redact.Error(reason), MaxError)
 	v.Failure = f
 	return v
 }
@@ -175,7 +189,7 @@ func (v Value) IsFailing(seq int64) bool { return v.Failure.Attempts > 0 && v.Fa
 
 // Seek returns the value after a seek to p. The cursor was read at revision at.
 func Seek(p Position, at, epoch int64) Value {
-	return Value{Position: p, Mark: Mark{At: at, Epoch: epoch, Floor: p.Seq}}
+	return Value{Position: p, Mark: Mark{At: at, Epoch: epoch, Sought: at, Floor: p.Seq}}
 }
 
 // Skip returns the value after the message or gap at p was skipped.

@@ -83,7 +83,7 @@ type supervisor struct {
 	warnings io.Writer
 	tree     *proctree.Tree
 	held     context.Context
-	session  *sdk.Session // nil if nothing can be lost
+	session  *sdk.Session // nil if the resource has no lease
 
 	exit        proctree.Exit
 	cause       signaled         // ctl's own signal
@@ -113,7 +113,7 @@ func (v *invocation) supervise(ctx, held context.Context, cmd *exec.Cmd, p signa
 		return true, waitError(ctx, nil)
 	}
 	s := &supervisor{signalPolicy: p, warnings: v.err, held: held, session: hold.Session(held)}
-	if held.Err() != nil {
+	if held.Err() != nil && s.session != nil {
 		return false, holdEnded(held, s.session, "session expired")
 	}
 	var deadline time.Time
@@ -138,7 +138,7 @@ func (v *invocation) supervise(ctx, held context.Context, cmd *exec.Cmd, p signa
 			s.forward(sig)
 		case <-lost:
 			lost = nil
-			s.checkSession()
+			s.handleLoss()
 		case <-checks:
 			s.checkSession()
 		case <-s.kill:
@@ -215,6 +215,16 @@ func (s *supervisor) checkInterval() time.Duration {
 	return min(s.session.TTL()/checksPerTTL, maxCheckInterval)
 }
 
+// handleLoss ends the tree when the context held has ended. Without a session, no successor waits.
+func (s *supervisor) handleLoss() {
+	if s.session != nil {
+		s.checkSession()
+	} else if s.failed == nil {
+		s.failed = context.Cause(s.held)
+		s.terminate(hurriedGrace)
+	}
+}
+
 // checkSession ends the tree if the resource is lost, or will be unless a renewal arrives soon.
 func (s *supervisor) checkSession() {
 	deadline, ttl := s.session.Deadline(), s.session.TTL()
@@ -246,6 +256,8 @@ func (s *supervisor) endOrphans() bool {
 	case s.failed != nil: // they are being ended already
 	case s.exit.Late:
 		s.failed = sessionLostError(s.session, "session expired; the command was killed")
+	case s.held.Err() != nil && s.session == nil:
+		s.handleLoss()
 	case s.held.Err() != nil:
 		s.failed = holdEnded(s.held, s.session, "session expired while the command ran")
 		s.tree.Signal(syscall.SIGKILL)

@@ -50,11 +50,19 @@ func topicTrimCommand(g *globals) *cobra.Command {
 			return nil, err
 		}
 
-		var deleted int64
+		var report topic.TrimReport
 		err = v.finishWrite(ctx, func(ctx, _ context.Context) (err error) {
-			deleted, err = topic.New(client, args[0]).Trim(ctx, keep)
+			report, err = topic.New(client, args[0]).TrimAndReport(ctx, keep)
 			return err
 		})
+		deleted := report.Deleted
+		if deleted == 0 && report.Moved > 0 {
+			v.notef("Note: cursors that were moved past messages deleted earlier: %d\n", report.Moved)
+		}
+		if report.Unmoved != nil {
+			v.notef("Warning: %v\nUntil the next compaction, subscribers can still get the deleted messages. "+
+				"To move their cursors, repeat the command with the permission or space.\n", report.Unmoved)
+		}
 		if err != nil && deleted > 0 {
 			v.notef("Note: %d messages were deleted so far. Repeat the command to continue.\n", deleted)
 		}
@@ -64,9 +72,9 @@ func topicTrimCommand(g *globals) *cobra.Command {
 		Use:   "trim NAME --keep N",
 		Short: "Delete a topic's oldest messages",
 		Long: `Delete all but the newest N messages, whether or not subscribers have read them, and print how many
-were deleted. Numbering continues. Cursors that are behind the oldest message move there, and their
-subscribers get a gap. A cursor that cannot be written, for lack of permission or space, stays, and
-its subscriber can get the deleted messages until the next compaction.
+were deleted. Numbering continues. Cursors that are behind those N messages move there, and their
+subscribers get a gap. A cursor that cannot be written, for lack of permission or space, stays, with
+a warning; its subscriber can get the deleted messages until the next compaction.
 
 The command also works in a full store. The space is free after the next compaction, which is
 automatic if the members' retention is auto; otherwise see 'muster ctl compaction'.`,

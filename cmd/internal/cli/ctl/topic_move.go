@@ -29,7 +29,8 @@ func topicSkipCommand(g *globals) *cobra.Command {
 		Long: `Move a cursor past message SEQ, which must be its next message or the one on which its subscriber
 fails. If the cursor has already passed SEQ, nothing changes, so the command is safe to repeat.
 Without SEQ, skip the message whose failure the subscriber has recorded; 'muster ctl doctor' shows
-it. A running subscriber follows.`,
+it. SEQ is required if the cursor's last move was a skip. A running subscriber follows, and stops
+its command for that message.`,
 		Example: `  muster ctl topic skip orders billing 42`,
 		RunE:    g.runForResult(cursorMoveResult{}, skip),
 	}

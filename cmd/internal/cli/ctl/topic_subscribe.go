@@ -7,9 +7,12 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/recipes/topic"
 )
 
@@ -41,7 +44,8 @@ message.
 
 COMMAND gets the message on standard input, and its number in MUSTER_MESSAGE_SEQ. The position is
 saved only after COMMAND has succeeded. If COMMAND fails, the subscriber exits with its exit code.
-Signals are handled as in 'muster ctl queue take'.
+Signals are handled as in 'muster ctl queue take'. If 'topic skip' or 'topic seek' moves the cursor
+from its message, COMMAND gets SIGTERM, and SIGKILL after 2 s, and the subscriber continues.
 
 Without COMMAND, the position is saved when a message is printed or, if the output is a pipe on
 Linux, when the reader has taken it. With --count, a reader that keeps the pipe open but takes
@@ -87,6 +91,9 @@ nothing for 2 s is not waited for: the run prints the rest and saves the positio
 // errStopped ends a subscription whose command was stopped by a signal.
 var errStopped = errors.New("the subscriber was stopped")
 
+// errMoved ends the work on a message from which the cursor was moved.
+var errMoved = errors.New("the cursor was moved")
+
 // run handles messages until ctx ends or the count is reached.
 func (s *subscriber) run(ctx context.Context) error {
 	if s.cursor != "" && len(s.command) == 0 {
@@ -130,7 +137,9 @@ func (s *subscriber) receive(ctx context.Context, handle func(topic.Message) err
 			fmt.Fprintf(s.err, "Warning: %d messages, up to sequence number %d, "+
 				"were trimmed before they could be printed\n", m.Missed, m.Seq)
 		}
-		if err := handle(m); err != nil || (s.count > 0 && n == s.count) {
+		if err := handle(m); errors.Is(err, errMoved) {
+			n--
+		} else if err != nil || (s.count > 0 && n == s.count) {
 			return err
 		}
 	}
@@ -148,16 +157,38 @@ func (s *subscriber) process(ctx context.Context, m topic.Message) error {
 
 	job := s.job(s.command, fmt.Sprint("MUSTER_MESSAGE_SEQ=", m.Seq))
 	job.Stdin = bytes.NewReader(m.Value)
-	stopped, err := s.supervise(ctx, context.WithoutCancel(ctx), job, s.stopping)
+	wanted, release := s.untilMoved(context.WithoutCancel(ctx), m)
+	stopped, err := s.supervise(ctx, wanted, job, s.stopping)
+	release()
 	if stopped {
 		fmt.Fprintf(s.err, "Warning: message %d: the subscriber was stopped; it counts as unread%s\n",
 			m.Seq, explainDoubt(err))
 		return errStopped
 	}
+	if errors.Is(err, errMoved) {
+		fmt.Fprintf(s.err, "Warning: message %d: the cursor was moved, so the command was stopped\n", m.Seq)
+		return err
+	}
 	if err != nil && s.cursor != "" {
 		_ = s.topic.ReportFailure(ctx, s.cursor, m, err) // the command's error matters more
 	}
 	return err
+}
+
+// untilMoved returns a context that ends with errMoved when a skip or seek passes m. It costs no
+// request in the first second, within which most commands finish.
+func (s *subscriber) untilMoved(ctx context.Context, m topic.Message) (_ context.Context, release func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		if s.cursor != "" && retry.Sleep(ctx, time.Second) && s.topic.AwaitMove(ctx, s.cursor, m) == nil {
+			cancel(errMoved)
+		}
+	})
+	return ctx, func() {
+		cancel(nil)
+		watching.Wait()
+	}
 }
 
 func parseStart(from, cursor string, given bool) (topic.Start, error) {

@@ -2,6 +2,7 @@ package keysync
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -85,7 +86,35 @@ func (k *protector) restoreQueues(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
+	return k.skipResumed(ctx)
+}
+
+// skipResumed drops the pauses that the history shows were ended on purpose. Resuming deletes one
+// key, whereas deleting a queue deletes others in the same revision.
+func (k *protector) skipResumed(ctx context.Context) error {
+	isRestored := func(c *Change) bool { return c.skip == "" }
+	if k.since == 0 || !slices.ContainsFunc(slices.Collect(maps.Values(k.pauses)), isRestored) {
+		return nil
+	}
+
+	resumed := map[string]bool{} // by queue, as of the last deletion of its pause
+	var lastKey string
+	var lastRev int64
+	_, err := k.eachDeletion(ctx, k.plan.Prefix, k.since, k.plan.Revision, func(key string, rev int64) {
+		if queue, ok := pausedQueue(lastKey); ok && rev == lastRev {
+			resumed[queue] = false
+		}
+		if queue, ok := pausedQueue(key); ok {
+			resumed[queue] = rev != lastRev
+		}
+		lastKey, lastRev = key, rev
+	})
+	for queue, pause := range k.pauses {
+		if resumed[queue] {
+			pause.skip = InUse
+		}
+	}
+	return err
 }
 
 // restoreQueue keeps the changes that bring back whole items which the queue lacks. A claimed item

@@ -195,6 +195,21 @@ func TestGoingBackLeavesAResumedQueueRunning(t *testing.T) {
 	})
 }
 
+func TestAnUndoDoesNotPauseAQueueThatWasResumedAndDrained(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		q := queue.New(r.client, "/q")
+		must.Do(t, q.Pause(t.Context(), "ann", "migration"))
+		r.enqueue("/q", 0, "a")
+		rev := r.rev()
+		must.Get(q.Unpause(t.Context()))
+		got := r.work("/q")
+		r.expectItems(got, 5*time.Second, "a")
+
+		r.undo("/q/", rev)
+		r.expectItems(got, 5*time.Second, "a")
+	})
+}
+
 func TestGoingBackRestoresADeletedQueuesPauseButEndsNone(t *testing.T) {
 	eachWayBack(t, func(r *rig, mark func() func() *Plan) {
 		q, ctx := queue.New(r.client, "/app/q"), r.t.Context()

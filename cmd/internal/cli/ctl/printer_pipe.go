@@ -36,6 +36,7 @@ func (v *invocation) openPipe(finite bool) (*pipePrinter, error) {
 
 // print sends r as one record; see [pipeout.Writer.Send]. If r is nil, the record is empty. If the
 // reader has gone, the error ends ctl silently, with the exit code that a shell shows for SIGPIPE.
+// Callers treat [pipeout.ErrPartlyRead] as a failure, or else the value could repeat unnoticed forever.
 func (p *pipePrinter) print(ctx context.Context, r result) error {
 	var record bytes.Buffer
 	if r != nil {

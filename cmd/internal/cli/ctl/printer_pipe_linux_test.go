@@ -28,6 +28,7 @@ type pipeRig struct {
 	client *sdk.Client
 	name   string
 	kind   string // "queue" or "topic"
+	socket bool   // the output is a socket pair, as under Node.js
 }
 
 // A pipedRun is a running ctl, and the reading end of its output.
@@ -59,9 +60,18 @@ func (r pipeRig) args(finite bool) string {
 	return "topic subscribe --cursor c " + r.name
 }
 
-func (r pipeRig) pipe(args string) pipedRun {
+func (r pipeRig) openEnds() (reading, writing *os.File) {
+	if r.socket {
+		pair := must.Have(unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0))(r)
+		return os.NewFile(uintptr(pair[0]), "reading"), os.NewFile(uintptr(pair[1]), "writing")
+	}
 	reading, writing, err := os.Pipe()
 	must.Do(r, err)
+	return reading, writing
+}
+
+func (r pipeRig) pipe(args string) pipedRun {
+	reading, writing := r.openEnds()
 	defer writing.Close()
 	ctx, cancel := context.WithTimeout(r.Context(), testTimeout)
 	words := strings.Fields("-test.run=^TestJobs$ -- --endpoints " + r.endpoint + " " + args)
@@ -85,6 +95,21 @@ func (r pipeRig) wantNext(value string) {
 		r.Errorf("the next run exits with %d and has the attempt and value %.40q (%s); want 1 and %.40q",
 			code, c.out, c.err, value)
 	}
+}
+
+// wantFailure checks that p has lost its reader within value, which is kept, and has failed once.
+func (r pipeRig) wantFailure(p pipedRun, value string) {
+	r.Helper()
+	p.cmd.Wait()
+	if p.cmd.ProcessState.ExitCode() != exitBrokenPipe || !strings.Contains(p.stderr.String(), "whole value") {
+		r.Errorf("got %v with %q; want exit code 141 and a warning", p.cmd.ProcessState, p.stderr)
+	}
+	if r.kind == "queue" {
+		r.run(r.args(true), "echo $MUSTER_ITEM_ATTEMPT; cat", 0, "2\n"+value)
+		return
+	}
+	r.run("get "+r.name+"/cursors/c", "", 0, "whole value")
+	r.wantNext(value)
 }
 
 // read takes exactly the given text.
@@ -159,11 +184,25 @@ func TestOnlyWhatAPipesReaderHasTakenIsAcknowledged(t *testing.T) {
 			p := r.pipe(r.args(false))
 			p.read(large + "1\n" + large)
 			p.Close()
-			p.wantExit(exitBrokenPipe)
-			r.wantNext(large + "2")
+			r.wantFailure(p, large+"2")
 		},
-		"SIGTERM ends a wait":          func(r pipeRig) { testStopBehindPipe(r, "b") },
-		"SIGTERM ends a blocked write": func(r pipeRig) { testStopBehindPipe(r, large) },
+		"read leaves a final newline":        testFinalNewline,
+		"read leaves a line":                 testUnreadLine,
+		"a socket's reader leaves a newline": func(r pipeRig) { r.socket = true; testFinalNewline(r) },
+		"a socket's reader leaves a line":    func(r pipeRig) { r.socket = true; testUnreadLine(r) },
+		"a socket's reader stops": func(r pipeRig) {
+			r.socket = true
+			r.add("a", "b", "c")
+			p := r.pipe(r.args(false))
+			p.read("a\n")
+			p.awaitUnread()
+			p.Close()
+			p.wantExit(exitBrokenPipe)
+			r.wantNext("b")
+		},
+		"SIGTERM ends a wait on a socket": func(r pipeRig) { r.socket = true; testStopBehindPipe(r, "b") },
+		"SIGTERM ends a wait":             func(r pipeRig) { testStopBehindPipe(r, "b") },
+		"SIGTERM ends a blocked write":    func(r pipeRig) { testStopBehindPipe(r, large) },
 		"the caller waits before it reads": func(r pipeRig) {
 			r.add("a", "b")
 			p := r.pipe(r.args(true))
@@ -194,6 +233,27 @@ func TestOnlyWhatAPipesReaderHasTakenIsAcknowledged(t *testing.T) {
 			}
 		}
 	}
+}
+
+func testFinalNewline(r pipeRig) {
+	r.add("a\n", "b\n", "", "c")
+	p := r.pipe(r.args(true))
+	p.into("read x; echo $x", "a\n")
+	p.wantExit(0)
+
+	p = r.pipe(r.args(false))
+	p.read("b\n\n")
+	p.awaitUnread()
+	p.Close()
+	p.wantExit(exitBrokenPipe)
+	r.wantNext("")
+}
+
+func testUnreadLine(r pipeRig) {
+	r.add("a\nb")
+	p := r.pipe(r.args(true))
+	p.into("read x; echo $x", "a\n")
+	r.wantFailure(p, "a\nb")
 }
 
 func testStopBehindPipe(r pipeRig, unread string) {
@@ -279,7 +339,7 @@ func testMoveBehindPipe(r pipeRig) {
 // This test compacts the store, so it has its own.
 func TestAGapIsSavedWithoutAPipesReader(t *testing.T) {
 	cluster := mustertest.Start(t, 1)
-	r := pipeRig{jobRig{t, cluster.Endpoints()[0]}, cluster.Client(), "news", "topic"}
+	r := pipeRig{jobRig{t, cluster.Endpoints()[0]}, cluster.Client(), "news", "topic", false}
 	r.add("a", "b", "c")
 	r.wantNext("a")
 	r.run("del "+r.name+"/log/ --prefix", "", 0, "3")

@@ -9,10 +9,12 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/cmd/internal/support/pipeout"
 	"github.com/musterhq/muster/internal/base/option"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/client/hold"
@@ -48,6 +50,7 @@ completed. Otherwise the item is returned to the queue, and the exit code is tha
 Without COMMAND, the item is completed when it is printed or, if the output is a pipe on Linux, when
 the reader has taken it. An item that stays unread is returned without counting the attempt. Unless
 with --forever, it is also completed if the reader keeps the pipe open but takes nothing for 2 s.
+If the reader exits in the middle of an item, the attempt has failed.
 
 COMMAND gets the environment variables MUSTER_ITEM (the value, if it is text under 100 KiB),
 MUSTER_ITEM_ID, MUSTER_ITEM_ATTEMPT (starting at 1) and MUSTER_ITEM_TOKEN. The token increases with
@@ -194,10 +197,13 @@ func noItemError(ctx context.Context, q *queue.Queue) error {
 }
 
 // process prints item or runs the command on it, and then acks or nacks it. If the worker was
-// stopped or is itself at fault, settled is false, and closing the consumer releases the item.
+// stopped or cannot go on, settled is false, and closing the consumer releases an item that it holds.
 func (t *queueWorker) process(ctx context.Context, item *queue.Item) (settled bool, err error) {
 	if len(t.command) == 0 {
-		if err := t.printItem(ctx, item); err != nil {
+		err := t.printItem(ctx, item)
+		if errors.Is(err, pipeout.ErrPartlyRead) {
+			return false, t.failPartlyRead(ctx, item, err)
+		} else if err != nil {
 			return false, err
 		}
 		return true, t.settle(ctx, item, nil)
@@ -223,6 +229,22 @@ func (t *queueWorker) printItem(ctx context.Context, item *queue.Item) error {
 		return t.print(line)
 	}
 	return t.pipe.print(ctx, line)
+}
+
+// failPartlyRead charges item an attempt, and returns the error of a broken pipe.
+func (t *queueWorker) failPartlyRead(ctx context.Context, item *queue.Item, failed error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), t.g.commandTimeout)
+	defer cancel()
+	fate, err := t.nack(ctx, item, failed)
+	if err != nil {
+		return err
+	}
+	t.warnOfFailure(item, failed, fate)
+	return signaled{syscall.SIGPIPE}
+}
+
+func (t *queueWorker) warnOfFailure(item *queue.Item, failed error, fate string) {
+	fmt.Fprintf(t.err, "Warning: item %s: attempt %d failed (%s); %s\n", item.ID, item.Attempt, message(failed), fate)
 }
 
 // passItem gives cmd an item's value as its input and, if it fits, in a variable. Linux allows 128
@@ -251,7 +273,7 @@ func (t *queueWorker) settle(ctx context.Context, item *queue.Item, failed error
 	switch {
 	case !t.forever && fate != deadLetter:
 	case failed != nil:
-		fmt.Fprintf(t.err, "Warning: item %s: attempt %d failed (%s); %s\n", item.ID, item.Attempt, message(failed), fate)
+		t.warnOfFailure(item, failed, fate)
 	case err != nil:
 		fmt.Fprintf(t.err, "Warning: item %s is done, but may be delivered again (%s)\n", item.ID, message(err))
 	}

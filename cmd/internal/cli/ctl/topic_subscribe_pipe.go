@@ -3,8 +3,12 @@ package ctl
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"syscall"
 	"time"
 
+	"github.com/musterhq/muster/cmd/internal/support/pipeout"
 	"github.com/musterhq/muster/recipes/topic"
 )
 
@@ -41,7 +45,12 @@ func (s *subscriber) pipeMessages(ctx context.Context, pipe *pipePrinter) error 
 	} else if err == nil && len(unread) > 0 { // the count is reached, and the reader waits for the exit
 		saver.record(unread[len(unread)-1])
 	}
-	return cmp.Or(saver.close(), err)
+	if err = cmp.Or(saver.close(), err); errors.Is(err, pipeout.ErrPartlyRead) && len(unread) > 0 {
+		fmt.Fprintf(s.err, "Warning: message %d: %s; it counts as unread\n", unread[0].Seq, err)
+		_ = s.topic.ReportFailure(ctx, s.cursor, unread[0], err) // the exit code matters more
+		return signaled{syscall.SIGPIPE}
+	}
+	return err
 }
 
 // A cursorSaver saves a cursor in the background. Each save covers all messages since the last.

@@ -12,10 +12,10 @@ import (
 	"github.com/musterhq/muster/internal/testutil/must"
 )
 
-func TestOnlyAPipeIsObserved(t *testing.T) {
+func TestFilesDevicesAndDatagramsAreNotObserved(t *testing.T) {
 	file := must.Have(os.Create(filepath.Join(t.TempDir(), "out")))(t)
 	device := must.Have(os.OpenFile(os.DevNull, os.O_WRONLY, 0))(t)
-	pair := must.Have(syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0))(t)
+	pair := must.Have(syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_DGRAM, 0))(t)
 	defer syscall.Close(pair[1])
 	for _, f := range []*os.File{file, device, os.NewFile(uintptr(pair[0]), "socket")} {
 		if w, err := Open(f, 0); w != nil || err != nil {
@@ -41,11 +41,11 @@ func TestBytesOfOtherWritersAreNotTakenForRecords(t *testing.T) {
 
 	must.Have(writing.WriteString("foreign\n"))(t)
 	send("a\n", 1)
-	read(len("foreign\na"))
+	read(len("foreign\n"))
 	send("b\n", 2)
 	must.Have(writing.WriteString("foreign\n"))(t)
 	send("c\n", 3)
-	read(len("\nb\n"))
+	read(len("a\nb\n"))
 	send("d\n", 2)
 
 	reading.Close()

@@ -8,9 +8,11 @@ import (
 	"time"
 )
 
-func duplicatePipe(*os.File) (fd int, ok bool, err error) { return 0, false, nil }
+func duplicatePipe(*os.File) (fd int, socket bool, err error) { return -1, false, nil }
 
 func unreadBytes(int) (int64, error) { return 0, errors.ErrUnsupported }
+
+func unreadSocketBytes(int) (int64, error) { return 0, errors.ErrUnsupported }
 
 func hasRoom(int) bool { return false }
 

@@ -49,11 +49,12 @@ func (w *waitLimit) run(ctx context.Context, c *sdk.Client, name string, recipe 
 	}
 
 	for limit, extra := w.timeout, time.Second/4; ; limit, extra = extra, 2*extra {
-		over, err := w.attempt(ctx, limit, recipe)
+		checked := make(chan error, 1)
+		over, err := w.attempt(ctx, limit, recipe, func() { checked <- checkCluster(ctx, c, name) })
 		if !over {
 			return err
 		}
-		if _, err := c.Get(ctx, name+"/", sdk.WithCountOnly()); err != nil {
+		if err := <-checked; err != nil {
 			return err
 		}
 		if _, blocked := errors.AsType[*await.Blocked](err); blocked {
@@ -66,13 +67,27 @@ func (w *waitLimit) run(ctx context.Context, c *sdk.Client, name string, recipe 
 	}
 }
 
-// attempt calls recipe once, and reports whether the limit has ended its wait.
+// checkCluster reads the wait queue of name. In an outage it closes c, so that the requests that leave
+// the queue do not each wait for their own timeout. The waiter's key then expires with its lease.
+func checkCluster(ctx context.Context, c *sdk.Client, name string) error {
+	_, err := c.Get(ctx, name+"/", sdk.WithCountOnly())
+	if sdk.IsTransient(err) {
+		c.Close()
+	}
+	return err
+}
+
+// attempt calls recipe once, and reports whether the limit has ended its wait. If so, atLimit is
+// called in another goroutine, while recipe cleans up.
 func (w *waitLimit) attempt(
-	ctx context.Context, limit time.Duration, recipe func(context.Context) error,
+	ctx context.Context, limit time.Duration, recipe func(context.Context) error, atLimit func(),
 ) (over bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	w.timer = time.AfterFunc(limit, func() { cancel(errWaitOver) })
+	w.timer = time.AfterFunc(limit, func() {
+		cancel(errWaitOver)
+		atLimit()
+	})
 	defer w.timer.Stop()
 
 	err = recipe(ctx)

@@ -73,9 +73,10 @@ func (h *holder) use(ctx context.Context, r held) error {
 		return h.result
 	}
 	job := h.job(h.argv, "ETCD_LOCK_KEY="+r.Key(), fmt.Sprint("ETCD_LOCK_REV=", r.Token().Revision), "MUSTER_LOCK_TOKEN="+r.Token().String())
-	_, h.result = h.supervise(ctx, r.Context(), job, h.signals)
+	var stopped bool
+	stopped, h.result = h.supervise(ctx, r.Context(), job, h.signals)
 	if h.name != "" && !h.isEtcdctl() { // etcdctl writes no other key
-		h.finished = h.finishRun(ctx, r)
+		h.finished = h.finishRun(ctx, r, stopped)
 	}
 	return h.result
 }

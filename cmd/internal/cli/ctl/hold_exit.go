@@ -14,21 +14,27 @@ import (
 // releaseTime limits each of the requests that end a run.
 const releaseTime = 5 * time.Second
 
-// finishRun records the job's exit code for "explain lock", and releases r by revoking its lease. That
+// finishRun records how the job ended for "explain lock", and releases r by revoking its lease. That
 // deletes the marker in the same revision as r's key, so the marker never holds the resource, and a
 // lock needs no more writes than without it.
 //
-// It reports whether it has taken care of r. If the job did not exit, r is lost, or the marker is
+// It reports whether it has taken care of r. If ctl had to kill the job, r is lost, or the marker is
 // refused, as in a full store, that is left to the recipe.
-func (h *holder) finishRun(ctx context.Context, r held) bool {
-	code := 0
-	if f, ok := errors.AsType[*failure](h.result); ok && errors.Is(f, errJobFailed) {
-		code = f.code
-	} else if h.result != nil {
+func (h *holder) finishRun(ctx context.Context, r held, stopped bool) bool {
+	var exit explain.Exit
+	if stopped {
+		exit.End = explain.RunStopped
+	}
+	switch f, ok := errors.AsType[*failure](h.result); {
+	case ok && errors.Is(f, errJobFailed):
+		exit.Code = uint32(f.code)
+	case errors.Is(h.result, errNotStarted):
+		exit.End = explain.RunNotStarted
+	case h.result != nil:
 		return false
 	}
 
-	s, marker := hold.Session(r.Context()), explain.ExitMarker(r.Key(), code) //nolint:contextcheck // only examined
+	s, marker := hold.Session(r.Context()), exit.Marker(r.Key()) //nolint:contextcheck // only examined
 	marking, cancel := releaseContext(ctx, s)
 	defer cancel()
 	result, err := h.client.Txn(marking, sdk.Txn{

@@ -82,7 +82,7 @@ func TestExplainShowsHowARunEnded(t *testing.T) {
 			})
 			job.interrupt()
 			job.wait()
-			r.explains("long", "exit code 0,")
+			r.explains("long", "was stopped by a signal. Its command exited with code 0.")
 		},
 		"a killed holder is reported after --min-hold": func(r holdRig) {
 			cmd, job, _ := r.onTerminal("lock killed --ttl 3 --min-hold 4s", quitter, nil)
@@ -98,9 +98,10 @@ func TestExplainShowsHowARunEnded(t *testing.T) {
 				r.Errorf("got an exit code in\n%s", report)
 			}
 		},
-		"a command that did not start has no exit code": func(r holdRig) {
+		"a command does not start": func(r holdRig) {
 			r.run("lock typo --min-hold 1h ./no-such-program", "", exitError, "could not be started")
-			r.explains("typo", "The connection that took the lock also ended it")
+			r.explains("typo", "could not start its command")
+			r.run("lock typo --no-wait", "true", 0, "")
 		},
 		"a leader is named by its value, and a permit is not": func(r holdRig) {
 			for _, command := range []string{"elect primary db-1", "semaphore pool --permits 2"} {
@@ -212,4 +213,23 @@ func TestTimeoutDoesNotReportAnOutageAsATakenLock(t *testing.T) {
 		t.Errorf("got the exit code %d with %q, want %d", code, waiter.err, exitError)
 	}
 	holder.wait()
+}
+
+// After its limit, a waiter must not wait for a frozen member once for each request of its clean-up.
+func TestTimeoutGivesUpOnAFrozenMember(t *testing.T) {
+	t.Parallel()
+	c := mustertest.Start(t, 1)
+	r := holdRig{jobRig{t, c.Endpoints()[0]}}
+	holder := r.start("lock a --ttl 60", quitter)
+	holder.awaitOutput("ready")
+	defer holder.wait()
+	defer holder.interrupt()
+	waiter := r.start("lock a --ttl 60 --timeout 2s --command-timeout 500ms", "true")
+	r.awaitKeys("a", 2)
+
+	c.Pause(0)
+	defer c.Resume(0)
+	if code := waiter.wait(); code != exitError || strings.Contains(waiter.err.String(), "still retrying") {
+		t.Errorf("got the exit code %d with %q; want %d, and an abandoned revocation", code, waiter.err, exitError)
+	}
 }

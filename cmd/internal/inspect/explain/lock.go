@@ -158,15 +158,19 @@ func (s *lockBuilder) departure(c change) Event {
 // releaseEvent returns the event for the deletion of a holder's key.
 func (s *lockBuilder) releaseEvent(c change) Event {
 	took, ended, holder := s.memory.Writes[c.old.CreateRevision()], s.memory.Writes[c.rev()], s.holder(c.old)
-	if code, ok := readExitCode(s.moment(c.rev()-1), c.key()); ok {
-		level, kind := good, "lock.finished"
-		if code != 0 {
-			level = warn
+	if exit, ok := readExit(s.moment(c.rev()-1), c.key()); ok {
+		level, kind := warn, "lock.finished"
+		switch {
+		case exit.End == RunNotStarted:
+			return s.event(c.rev(), warn, "lock.not_started", "holder", holder)
+		case exit.End == RunStopped:
+			level, kind = info, "lock.stopped"
+		case ended.How == journal.Expire:
+			kind = "lock.finished_unreleased"
+		case exit.Code == 0:
+			level = good
 		}
-		if ended.How == journal.Expire {
-			level, kind = warn, "lock.finished_unreleased"
-		}
-		return s.event(c.rev(), level, kind, "holder", holder, "code", code)
+		return s.event(c.rev(), level, kind, "holder", holder, "code", uint64(exit.Code))
 	}
 	if ended.How == journal.Expire {
 		return s.expiry(c, "lock.expired", "holder", holder)

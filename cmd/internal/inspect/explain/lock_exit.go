@@ -3,7 +3,6 @@ package explain
 import (
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/musterhq/muster/core/mvcc"
@@ -16,13 +15,30 @@ import (
 // holder nightly/694d and the exit code 3, it is nightly/694d-fffffe0100000003. To clients, it is
 // a waiter that never gets its turn.
 const (
-	exitNonce  = "-fffffe01" // the last byte is the format's version
-	exitDigits = 8
+	exitNonce  = "-fffffe" // followed by a digit for the RunEnd, one for the format's version, and the code
+	exitFormat = "%1x1%08x"
+	exitDigits = 10
 )
 
-// ExitMarker returns the key that records the exit code of the command of the given holder.
-func ExitMarker(holder string, code int) string {
-	return fmt.Sprintf("%s%0*x", exitPrefix(holder), exitDigits, uint32(code))
+// A RunEnd says why a holder's run ended. Its values are stored.
+type RunEnd uint8
+
+// The ends of a run.
+const (
+	RunFinished   RunEnd = iota // the command exited by itself
+	RunStopped                  // it exited after ctl had passed on a signal
+	RunNotStarted               // it could not be started, and has no exit code
+)
+
+// An Exit is what an exit marker records.
+type Exit struct {
+	End  RunEnd
+	Code uint32
+}
+
+// Marker returns the key that records e for the given holder.
+func (e Exit) Marker(holder string) string {
+	return exitPrefix(holder) + fmt.Sprintf(exitFormat, e.End, e.Code)
 }
 
 // exitPrefix returns what the exit markers on the lease of a holder or waiter begin with.
@@ -30,14 +46,14 @@ func exitPrefix(key string) string {
 	return fmt.Sprintf("%s%x%s", key[:strings.LastIndexByte(key, '/')+1], keyspace.WaiterLease(key), exitNonce)
 }
 
-// parseExitMarker returns the exit code that key records, if it is an exit marker.
-func parseExitMarker(key string) (code uint64, ok bool) {
+// parseExitMarker returns what key records, if it is an exit marker.
+func parseExitMarker(key string) (e Exit, ok bool) {
 	digits := len(key) - exitDigits
 	if digits < 0 || !strings.HasSuffix(key[:digits], exitNonce) {
-		return 0, false
+		return Exit{}, false
 	}
-	code, err := strconv.ParseUint(key[digits:], 16, 32)
-	return code, err == nil
+	_, err := fmt.Sscanf(key[digits:], exitFormat, &e.End, &e.Code)
+	return e, err == nil && e.End <= RunNotStarted
 }
 
 func isExitMarker(key string) bool {
@@ -45,12 +61,12 @@ func isExitMarker(key string) bool {
 	return ok
 }
 
-// readExitCode returns the exit code that a holder has recorded.
-func readExitCode(at *mvcc.Moment, holder string) (code uint64, ok bool) {
+// readExit returns what a holder has recorded about the end of its run.
+func readExit(at *mvcc.Moment, holder string) (e Exit, ok bool) {
 	for marker := range at.Live(interval.Prefix([]byte(exitPrefix(holder)))) {
 		return parseExitMarker(string(marker.Key()))
 	}
-	return 0, false
+	return Exit{}, false
 }
 
 // dropExitMarkers removes the exit markers from Places, because they are not other clients. A marker

@@ -62,7 +62,7 @@ func TestInitializersAllocateLittle(t *testing.T) {
 	if testing.Short() {
 		t.Skip("skipped with -short: needs the muster binary")
 	}
-	const eachLimit, ownLimit, totalLimit = 32 << 10, 128 << 10, 2500 << 10
+	const eachLimit, ownLimit, totalLimit = 32 << 10, 96 << 10, 2500 << 10
 	cmd := exec.Command(must.Have(cluster.Build(t.TempDir()))(t), "version")
 	cmd.Env = []string{"GODEBUG=inittrace=1"}
 	trace := string(must.Have(cmd.CombinedOutput())(t))
@@ -71,7 +71,8 @@ func TestInitializersAllocateLittle(t *testing.T) {
 	for _, m := range regexp.MustCompile(`(?m)^init (\S+) .* (\d+) bytes`).FindAllStringSubmatch(trace, -1) {
 		pkg, size := m[1], must.Have(strconv.Atoi(m[2]))(t)
 		total += size
-		if !strings.HasPrefix(pkg, "github.com/musterhq/muster/") {
+		// Generated packages fill protobuf's shared maps, whose growth falls on a random one of them.
+		if !strings.HasPrefix(pkg, "github.com/musterhq/muster/") || strings.HasSuffix(pkg, "pb") {
 			continue
 		}
 		own += size

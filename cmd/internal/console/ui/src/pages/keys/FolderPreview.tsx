@@ -29,6 +29,7 @@ function describeWarning({ kind, count, examples = [] }: Warning) {
   const args = { count, names: examples.join(', ') }
   const texts: Record<string, string> = {
     'queue-items': t('Queue items that come back: {count} ({names}). Items that were already finished will be delivered again.', args),
+    'queue-paused': t('Queues that come back paused: {count} ({names}). Resume them to continue.', args),
     'topic-messages': t('Messages that come back: {count} ({names}). Subscribers will receive them again.', args),
     'numbers-unknown': t('Topics and counters whose numbers may repeat, because their history is no longer kept: {count} ({names})', args),
     'flags-hidden': t('You may not read Consul flags, so any flags of these keys are not preserved.'),

@@ -57,8 +57,10 @@ func sampleLists(name, prose string) map[string]columns.Table {
 			Name: decodedText(name), Kind: "lock", HolderCount: 1, WaiterCount: 12,
 			Holders: []holderLine{{Lease: "694d8e9e05c52164", By: &explain.Writer{User: "bob"}}},
 		}}},
-		"queues": queuesResult{[]queueLine{{Name: decodedText(name), Ready: 1200, WaitingSeconds: new(75.0)}}},
-		"items":  entriesResult{[]itemLine{{ID: "17", Attempts: 3, Reason: prose, Value: []byte(name)}}},
+		"queues": queuesResult{[]queueLine{
+			{Name: decodedText(name), Ready: 1200, WaitingSeconds: new(75.0), Paused: &pauseLine{By: "ann"}},
+		}},
+		"items": entriesResult{[]itemLine{{ID: "17", Attempts: 3, Reason: prose, Value: []byte(name)}}},
 		"topics": topicsResult{[]topicLine{
 			{
 				Name: decodedText(name), Messages: 40, Bytes: 4096, Last: 52,

@@ -284,7 +284,8 @@ func (r *receiver) process(ctx context.Context, m Message) error {
 // attempt calls the handler once. A trim lets it finish, because nobody has rejected its message.
 func (r *receiver) attempt(m Message) error {
 	if r.current == nil || r.current.Err() != nil {
-		r.current, r.cancel = context.WithCancelCause(r.handling)
+		// A plain child would not notice the turn's loss at once after the process was suspended.
+		r.current, r.cancel = r.turn.Bind(r.handling)
 	}
 	r.sub.follower.listen(func() {
 		if mark, ok := r.passedBy(m); ok && isRejected(mark, m) {

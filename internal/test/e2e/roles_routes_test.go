@@ -162,6 +162,8 @@ var routeInputs = []struct{ part, query, body string }{
 	{"PUT /v1/topics/", "id=1-0", ""},
 	{"/v1/leases/", "", ""},
 	{"/renew", "lease=7", ""},
+	{"/items/big/cancel", "", ""},
+	{"/items/big/expedite", "", ""},
 	{"/items/big/", "lease=7", ""},
 	{"PUT /v1/elections/", "lease=7", ""},
 	{"DELETE /v1/elections/", "lease=7", ""},

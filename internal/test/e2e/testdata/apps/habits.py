@@ -130,8 +130,12 @@ class Forks(Case):
         self.client.work(self.name, handle)
         item, held = copies
         self.assertEqual((item.value, held, item.held()), (b"item", True, False))
-        gc.collect()
-        self.assertFalse(os.path.exists(item._deadline.path))
+
+        def removed():
+            gc.collect()
+            return not os.path.exists(item._deadline.path)
+
+        eventually(removed)  # the thread that renewed the claim may hold the original a moment longer
         self.assertFalse(pickle.loads(pickle.dumps(item)).held())
 
     def test_a_forked_child_cannot_pickle_its_parents_lock(self):

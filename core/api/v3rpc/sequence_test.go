@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"io"
 	"math"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -246,7 +247,11 @@ func TestAnExecutedAppendIsAnsweredAfterItsUserIsDeleted(t *testing.T) {
 func TestAStreamOfAppendsEndsOnlyBetweenRequests(t *testing.T) {
 	for want, end := range map[error]func(*authFixture){
 		rpctypes.ErrGRPCNoLeader: func(a *authFixture) { a.node.leader.Store(0) },
-		rpctypes.ErrGRPCStopped:  func(a *authFixture) { go a.server.Shutdown(a.Context()) },
+		rpctypes.ErrGRPCStopped: func(a *authFixture) {
+			var stopping sync.WaitGroup
+			stopping.Go(func() { a.server.Shutdown(a.Context()) })
+			a.Cleanup(stopping.Wait) // the fixture's own Shutdown must not overlap with it
+		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			a := newSequenceFixture(t)

@@ -59,7 +59,8 @@ func (v lenientValue) Set(typed string) error {
 	if err != nil {
 		return err
 	}
-	if err = v.Value.Set(s); errors.Is(err, strconv.ErrRange) {
+	// A normalized integer can be refused only for its range, which pflag's error does not say.
+	if err = v.Value.Set(s); err != nil && strings.HasPrefix(strings.TrimPrefix(v.Type(), "u"), "int") {
 		return fmt.Errorf("%s is out of range", s)
 	}
 	return err

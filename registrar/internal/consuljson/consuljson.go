@@ -113,7 +113,7 @@ func Unmarshal(data []byte, into any) error {
 	err := json.Unmarshal(data, into)
 	if e, ok := errors.AsType[*json.SyntaxError](err); ok {
 		line := 1 + bytes.Count(data[:e.Offset], []byte("\n"))
-		r, _ := utf8.DecodeRune(data[max(e.Offset-1, 0):])
+		r, _ := utf8.DecodeLastRune(data[:e.Offset])
 		if advice := parse.FullWidth(string(r)); advice != "" {
 			return fmt.Errorf("line %d: invalid character %q: %s", line, r, advice)
 		}

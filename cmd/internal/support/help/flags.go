@@ -82,5 +82,5 @@ func Describe(f *pflag.Flag) Entry {
 	alone := pflag.NewFlagSet("", pflag.ContinueOnError)
 	alone.AddFlag(f)
 	term, text, _ := strings.Cut(strings.TrimSpace(alone.FlagUsages()), "   ")
-	return Entry{term, strings.TrimSpace(text)}
+	return Entry{strings.TrimSuffix(term, "[=true|false]"), strings.TrimSpace(text)}
 }

@@ -241,12 +241,9 @@ func TestWithAServer(t *testing.T) {
 		r := start(t, endpoint, in, "watch", "-i")
 		fmt.Fprintln(lines, "watch i/ --prefix --prev-kv")
 		fmt.Fprintln(lines, `watch "j" -- echo seen`)
-		// Request progress twice: the second watch is certain to exist once the second progress
-		// response has arrived.
-		for range 2 {
-			fmt.Fprintln(lines, "progress")
-		}
-		r.awaitOutput("progress notify: ")
+		// Each watch answers once, so both exist when the second line has begun.
+		fmt.Fprintln(lines, "progress")
+		r.awaitOutput("\nprogress notify: ")
 		put(t, "i/1", "one")
 		r.awaitOutput("PUT\ni/1\none\n")
 		put(t, "j", "two")

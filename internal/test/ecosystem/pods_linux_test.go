@@ -61,6 +61,7 @@ func (n *kubeNode) checkWrongEndpointIsUnready() {
 }
 
 func (n *kubeNode) checkReplacementsLeaveNothing() {
+	n.await("muster ctl "+listMusterKeys, "/passed/shop/web") // the leader adds it after the first pod
 	keys, identities := n.ctl(listMusterKeys), n.ctl("identity list | wc -l")
 	for range 4 {
 		var pods []*testPod

@@ -60,7 +60,7 @@ func (v lenientValue) Set(typed string) error {
 		return err
 	}
 	// A normalized integer can be refused only for its range, which pflag's error does not say.
-	if err = v.Value.Set(s); err != nil && strings.HasPrefix(strings.TrimPrefix(v.Type(), "u"), "int") {
+	if err = v.Value.Set(s); err != nil && strings.HasSuffix(err.Error(), " integer") {
 		return fmt.Errorf("%s is out of range", s)
 	}
 	return err

@@ -135,8 +135,9 @@ func TestAFewClientsThatAddInALoopDoNotPause(t *testing.T) {
 		}
 		wg.Wait()
 
-		// Without pauses, one addition succeeds in each round trip.
-		if took, want := time.Since(began), (n*each+10)*2*time.Millisecond; took > want {
+		// One addition succeeds in each round trip. When a client finishes, the others may be in a
+		// random pause of up to 8 round trips, after which the first attempt only reads the value.
+		if took, want := time.Since(began), (n*each+n*10)*2*time.Millisecond; took > want {
 			t.Errorf("%d additions took %v and %d requests; want at most %v", n*each, took, wire.Count("^Txn"), want)
 		}
 	})

@@ -1,6 +1,8 @@
 package problem
 
 import (
+	"slices"
+
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/verdict"
@@ -108,4 +110,15 @@ func (c *census) in(wanted condition) (list []*catalog.InstanceView) {
 		}
 	}
 	return list
+}
+
+// nodes returns the sorted hosts of the instances that are in one of the conditions.
+func (c *census) nodes(conditions ...condition) (names []string) {
+	for _, i := range c.WithWorkers() {
+		if slices.Contains(conditions, c.sees.condition(i)) {
+			names = append(names, i.Instance.Node)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }

@@ -100,13 +100,9 @@ func (e *evaluation) describeShortage(n catalog.ServiceName, c *census) Problem 
 		p.Cause = phrase.New("cause.service_absent")
 	}
 
-	for _, cond := range []condition{withdrawn, failing, concealed, changing} {
-		if c.count[cond] > 0 {
-			addInstanceCause(&p, c, cond, e.latest(c, cond))
-			return p
-		}
-	}
-	if c.count[silent] > 0 {
+	if c.count.Sum(withdrawn, failing, concealed, changing) > 0 {
+		e.addCause(&p, c)
+	} else if c.count[silent] > 0 {
 		e.addSilenceCause(&p, c)
 	}
 	return p

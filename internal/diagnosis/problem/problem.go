@@ -91,6 +91,9 @@ type Problem struct {
 	Seq      int64    `json:"seq,omitempty"` // the message on which the cursor's subscriber fails
 	Prefix   []byte   `json:"prefix,omitempty"`
 	Key      []byte   `json:"key,omitempty"`
+
+	// AffectedNodes holds the host of each failing instance, whereas Node is that of the cause.
+	AffectedNodes []string `json:"-"`
 }
 
 // A Start says when a condition began. The zero value means that the time is unknown.

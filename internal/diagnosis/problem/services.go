@@ -114,14 +114,14 @@ func onNode(i *catalog.InstanceView) bool {
 	return subject == "node "+i.Instance.Node
 }
 
-// firstFailure returns the time since which some instance has been critical or has warned.
-func (e *evaluation) firstFailure(c *census) (first Start) {
-	for _, cond := range []condition{failing, warning} {
-		for _, i := range c.in(cond) {
-			first = first.earlier(e.began(i, cond))
+// earliestOf returns the instance of a list that entered a condition first, and when it did.
+func (e *evaluation) earliestOf(list []*catalog.InstanceView, cond condition) (first *catalog.InstanceView, at Start) {
+	for _, i := range list {
+		if earlier := at.earlier(e.began(i, cond)); first == nil || earlier != at {
+			first, at = i, earlier
 		}
 	}
-	return first
+	return first, at
 }
 
 // lastLoss returns when the service last lost a healthy instance, or the zero Start if the time is
@@ -185,12 +185,9 @@ func (e *evaluation) describeDown(name string, c *census) Problem {
 }
 
 func (e *evaluation) describeDegraded(name string, c *census) Problem {
-	p := Problem{Service: name, Start: e.firstFailure(c)}
+	p := Problem{Service: name}
 	kind, args := "problem.service_degraded", []any{"service", name, "instances", c.total(), "critical", c.count[failing], "warning", c.count[warning]}
 	stuck := e.stuckStarting(c)
-	for _, i := range stuck {
-		p.Start = p.earlier(e.began(i, changing))
-	}
 	if len(stuck) > 0 {
 		kind, args = kind+"_starting", append(args, "starting", len(stuck))
 	} else if tags := verdict.LostTags(c.tags); len(tags) == 1 && e.minHealthy(c.name()) > 0 {
@@ -199,10 +196,18 @@ func (e *evaluation) describeDegraded(name string, c *census) Problem {
 		kind, args = kind+"_tags", append(args, "tags", strings.Join(tags, ", "))
 	}
 	p.Problem = phrase.New(kind, args...)
-	if len(stuck) > 0 && c.count[failing] == 0 {
-		addInstanceCause(&p, c, changing, e.latestOf(stuck, changing))
-	} else {
-		e.addCause(&p, c)
+
+	// The time and the cause are those of one instance: the first to enter the worst condition.
+	impaired := map[condition][]*catalog.InstanceView{failing: c.in(failing), changing: stuck, warning: c.in(warning)}
+	for _, cond := range []condition{failing, changing, warning} {
+		switch first, at := e.earliestOf(impaired[cond], cond); {
+		case first == nil:
+		case p.Cause.Kind == "":
+			p.Start = at
+			addInstanceCause(&p, c, cond, first)
+		case p.earlier(at) != p.Start && !p.Since.IsZero():
+			p.AtLeast = true
+		}
 	}
 	return p
 }
@@ -244,12 +249,10 @@ func (e *evaluation) describeFailover(n catalog.ServiceName, c *census, dc strin
 	return p
 }
 
-// addCause sets the cause and the remedy from the instance that needs attention most.
+// addCause sets the cause and the remedy from the instance that the service has lost last.
 func (e *evaluation) addCause(p *Problem, c *census) {
 	order := []condition{withdrawn, failing, concealed, changing, warning}
-	if p.DC == "" && c.healthy() > 0 {
-		order = []condition{failing, warning}
-	} else if c.count[failing] > 0 && c.count[withdrawn] > 0 && !e.withdrawnLast(c) {
+	if c.count[failing] > 0 && c.count[withdrawn] > 0 && !e.withdrawnLast(c) {
 		order = order[1:]
 	}
 	cond := order[max(0, slices.IndexFunc(order, func(cond condition) bool { return c.count[cond] > 0 }))]
@@ -262,7 +265,7 @@ func addInstanceCause(p *Problem, c *census, cond condition, i *catalog.Instance
 		p.Cause, p.Remedy = phrase.New("cause.service_absent"), phrase.New("remedy.service_absent", "service", p.Service)
 		return
 	}
-	p.Node = i.Instance.Node
+	p.Node, p.AffectedNodes = i.Instance.Node, c.nodes(failing, warning, concealed, silent)
 	kind, remedy := "", "remedy.service_checks"
 	args := []any{"service", p.Service, "instance", i.Instance.ID, "node", i.Instance.Node}
 	output := ""
@@ -319,13 +322,9 @@ func withOverride(kind string, args []any, o *registry.Override) (string, []any)
 }
 
 // latest returns the instance that entered a condition last, or nil if none is in it.
-func (e *evaluation) latest(c *census, cond condition) *catalog.InstanceView {
-	return e.latestOf(c.in(cond), cond)
-}
-
-func (e *evaluation) latestOf(list []*catalog.InstanceView, cond condition) (last *catalog.InstanceView) {
+func (e *evaluation) latest(c *census, cond condition) (last *catalog.InstanceView) {
 	var at time.Time
-	for _, i := range list {
+	for _, i := range c.in(cond) {
 		if began := e.began(i, cond).Since; last == nil || began.After(at) {
 			last, at = i, began
 		}

@@ -2,8 +2,10 @@ package problem
 
 import (
 	"math"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/musterhq/muster/internal/diagnosis/hosts"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
@@ -80,17 +82,51 @@ func TestServiceIsDegradedBySomeFailures(t *testing.T) {
 	run(t, map[string]scenario{
 		"critical and warning": {
 			stage: func(w *world) { w.add("web/a", pass, 9); w.add("web/b", warn, 7); w.add("web/c", crit, 2) },
-			ids:   degraded, has: []string{since(7), "1 critical and 1 warning, of 3", "output of c"},
+			ids:   degraded,
+			has:   []string{since(2) + `,"since_at_least":true`, "1 critical and 1 warning, of 3", "output of c"},
+		},
+		"two failures": {
+			stage: func(w *world) { w.add("web/a", pass, 9); w.add("web/b", crit, 2); w.add("web/c", crit, 7) },
+			ids:   degraded, has: []string{since(7), "output of c"}, lacks: "since_at_least",
 		},
 		"stuck starting": {stage: func(w *world) {
 			w.add("web/a", pass, 9)
 			w.add("web/b", crit, 7).Instance.State = registry.StateStarting
 			w.add("web/c", crit, 4).Instance.State = registry.StateStarting
 			w.add("web/d", starting, 1)
-		}, ids: degraded, has: []string{since(7), "2 stuck starting, of 4", "not finished starting: output of c"}},
+		}, ids: degraded, has: []string{since(7), "2 stuck starting, of 4", "not finished starting: output of b"}},
 		"all warn":       {stage: func(w *world) { w.add("web/a", warn, 1) }, ids: degraded, has: []string{"warns: output of a"}},
 		"beside a drain": {stage: func(w *world) { w.add("web/a", warn, 9); w.drain(w.add("web/b", crit, 9), 1) }, ids: degraded, lacks: "ann"},
 	})
+}
+
+func TestAShortageHasTheCauseOfItsLastLoss(t *testing.T) {
+	stage := func(failed, drained int) func(*world) {
+		return func(w *world) {
+			w.policy = &registry.Service{NS: "default", Name: "web", MinHealthy: 2}
+			w.add("web/a", pass, 9)
+			w.add("web/b", crit, failed)
+			w.drain(w.add("web/c", pass, 9), drained)
+		}
+	}
+	const degraded = "service_degraded/web"
+	run(t, map[string]scenario{
+		"failure after a drain": {stage: stage(1, 5), ids: degraded, has: []string{since(1), "output of b"}},
+		"drain after a failure": {stage: stage(5, 1), ids: degraded, has: []string{since(1), "ann drained"}},
+	})
+}
+
+func TestAProblemAffectsTheHostsOfAllFailingInstances(t *testing.T) {
+	w := &world{times: map[string]time.Time{}}
+	w.add("web/a", pass, 9)
+	w.add("web/b", warn, 1).Instance.Node = "h2"
+	w.add("web/c", crit, 2).Instance.Node = "h3"
+	w.add("web/d", crit, 7).Instance.Node = "h4"
+
+	p := w.find()[0].Describe()
+	if want := []string{"h2", "h3", "h4"}; p.Node != "h4" || !slices.Equal(p.AffectedNodes, want) {
+		t.Errorf("got the cause on %s and failures on %q, want h4 and %q", p.Node, p.AffectedNodes, want)
+	}
 }
 
 func TestRoutineChangesAreNoProblem(t *testing.T) {

@@ -38,6 +38,7 @@ func (e *evaluation) describeSilent(name string, c *census) Problem {
 }
 
 func (e *evaluation) addSilenceCause(p *Problem, c *census) {
+	p.AffectedNodes = c.nodes(silent)
 	if p.Nodes = e.silentHosts(c); len(p.Nodes) > 0 {
 		p.Cause = phrase.New("cause.hosts_silent", "nodes", p.Nodes)
 		p.Remedy = phrase.New("remedy.service_silent", "service", p.Service)

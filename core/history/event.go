@@ -59,7 +59,7 @@ type Event struct {
 	Automatic bool `json:"automatic,omitempty"`
 
 	Services []string `json:"services,omitempty"`
-	Hosts    []string `json:"hosts,omitempty"`
+	Hosts    []string `json:"hosts,omitempty"` // in an incident, the host of its cause comes first
 	// Key is the key that a reader must be allowed to read, or their prefix for an incident or a count
 	// of keys. If it is empty, only root may see the event.
 	Key []byte `json:"key,omitempty"`

@@ -32,7 +32,7 @@ type Query struct {
 	// Unless Root is set, the reader may see only the events whose keys are in one of the ranges.
 	Root     bool        `json:"root,omitempty"`
 	Readable [][2][]byte `json:"readable,omitempty"`
-	// HidePlacement removes the services from the changes of hosts.
+	// HidePlacement removes the services from the changes of hosts, and the hosts from those of services.
 	HidePlacement bool `json:"hide_placement,omitempty"`
 
 	// The result has the last Limit events before a place, or before the end if that is zero.
@@ -70,7 +70,11 @@ func (q *Query) redact(e *Event) bool {
 	views, covered := e.Views, e.Covered
 	e.Views, e.Covered = nil, false
 	if q.HidePlacement && e.Kind == Change && len(e.Hosts) > 0 {
-		e.Services = nil
+		if strings.HasPrefix(e.Action, "service ") {
+			e.Hosts = nil
+		} else {
+			e.Services = nil
+		}
 	}
 	if q.Root || q.mayRead(e) {
 		return !covered

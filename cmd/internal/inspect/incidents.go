@@ -3,7 +3,6 @@ package inspect
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -71,7 +70,7 @@ func (a *API) signsOfTrouble() string {
 // An incidentTracker turns lists of problems into incidents.
 type incidentTracker struct {
 	mu   sync.Mutex
-	byID map[string]*incident // those that are ongoing, or may recur
+	byID map[string]*incident // those that are ongoing, or may recur; see also causeKey
 	last time.Time            // of the last current review
 	// quorumSince is the start of the unbroken series of current reviews, or zero.
 	quorumSince time.Time
@@ -98,9 +97,7 @@ func (t *incidentTracker) update(r *review, now time.Time) (changed []history.Ev
 		joining := strings.HasPrefix(f.ID, "cluster/never_started/")
 		if !f.Planned && !joining && (r.current || (f.Kind == problem.Cluster && !blamesPeer(f))) {
 			seen[f.ID] = true
-			if t.observe(r, f, now) {
-				changed = append(changed, t.byID[f.ID].Event)
-			}
+			changed = append(changed, t.observe(r, f, now)...)
 		}
 	}
 	for id, i := range t.byID {
@@ -120,29 +117,61 @@ func (t *incidentTracker) update(r *review, now time.Time) (changed []history.Ev
 	return changed
 }
 
-func (t *incidentTracker) observe(r *review, f problem.Finding, now time.Time) (changed bool) {
-	i := t.byID[f.ID]
-	switch {
-	case i == nil || i.State == history.Ended:
-		e := r.describe(f, now)
-		if e.Time.Before(t.last) { // it was not yet a problem then
-			e.Time = t.last
+// observe notes that a problem exists, and returns the incidents that this has changed.
+func (t *incidentTracker) observe(r *review, f problem.Finding, now time.Time) (changed []history.Event) {
+	i, p := t.byID[f.ID], f.DescribeInFull()
+	isNew, isWider := i == nil || i.State == history.Ended, false
+	if !isNew && i.isOutgrownBy(p, r.covered[f.ID]) {
+		if e := r.describe(f, p, now); e.Continues(&i.Event) {
+			isWider = i.Widen(e)
+		} else {
+			i.State, isNew = history.Ended, true
+			changed = append(changed, i.Event)
 		}
-		if i == nil {
-			i = &incident{Event: e}
-			t.byID[f.ID] = i
-		}
-		i.Widen(e)
-		i.State, i.Until, i.Count, changed = history.Ongoing, e.Time, i.Count+1, true
-	case string(f.Severity) != i.Severity, f.Kind == problem.HostLost, f.Kind == problem.Cluster,
-		i.Covered && !r.covered[f.ID]:
-		changed = i.Widen(r.describe(f, now))
+	}
+	if isNew {
+		i = t.begin(r.describe(f, p, now))
 	}
 
 	if f.Severity == problem.Critical {
 		i.outages = r.selectDown(i.Services)
 	}
-	return i.prolong(now, changed)
+	if i.prolong(now, isNew || isWider) {
+		changed = append(changed, i.Event)
+	}
+	return changed
+}
+
+// isOutgrownBy reports whether a problem may have become worse or wider than its incident records.
+func (i *incident) isOutgrownBy(p problem.Problem, covered bool) bool {
+	return string(p.Severity) != i.Severity || p.Kind == problem.HostLost || p.Kind == problem.Cluster ||
+		(i.Covered && !covered) || len(history.Union(i.Hosts, hostsOf(p))) > len(i.Hosts)
+}
+
+// begin starts an occurrence, as part of a recent incident with the same cause if there is one.
+func (t *incidentTracker) begin(e history.Event) *incident {
+	if e.Time.Before(t.last) { // it was not yet a problem then
+		e.Time = t.last
+	}
+	if last := t.byID[e.ID]; last != nil {
+		t.byID[causeKey(&last.Event)] = last
+	}
+
+	i := t.byID[causeKey(&e)]
+	if i == nil || !e.Repeats(&i.Event) {
+		i = &incident{Event: e}
+	}
+	delete(t.byID, causeKey(&e))
+	t.byID[e.ID] = i
+
+	i.State, i.Until, i.Count = history.Ongoing, e.Time, i.Count+1
+	i.Widen(e)
+	return i
+}
+
+// causeKey is the key of an incident that has ended, and was followed by another of its problem.
+func causeKey(e *history.Event) string {
+	return fmt.Sprintf("%s %q", e.ID, e.Hosts[:min(1, len(e.Hosts))])
 }
 
 // prolong notes that the incident still lasts, and reports whether it must be recorded again.
@@ -161,11 +190,10 @@ func (i *incident) prolong(now time.Time, changed bool) bool {
 	return true
 }
 
-func (r *review) describe(f problem.Finding, now time.Time) history.Event {
-	p := f.DescribeInFull()
+func (r *review) describe(f problem.Finding, p problem.Problem, now time.Time) history.Event {
 	e := history.Event{
 		Time: now, ID: p.ID, Kind: history.Incident, Action: string(p.Kind), Severity: string(p.Severity),
-		Detail: detailOf(p), Services: joinNames(p.Services, p.Service), Hosts: hostsOf(p),
+		Detail: detailOf(p), Services: history.Union(p.Services, []string{p.Service}), Hosts: hostsOf(p),
 		Views: r.views(f), Covered: r.covered[f.ID],
 	}
 	describeOwnView(&e, p, r.member)
@@ -180,11 +208,8 @@ func (r *review) describe(f problem.Finding, now time.Time) history.Event {
 
 func detailOf(p problem.Problem) string { return p.Problem.Text + " " + p.Cause.Text }
 
-func hostsOf(p problem.Problem) []string { return joinNames(p.Nodes, p.Node, p.Member) }
-
-// joinNames returns the names that are not empty.
-func joinNames(names []string, more ...string) []string {
-	return slices.DeleteFunc(slices.Concat(names, more), func(s string) bool { return s == "" })
+func hostsOf(p problem.Problem) []string {
+	return history.Union([]string{p.Node, p.Member}, p.Nodes, p.AffectedNodes)
 }
 
 // observed returns the incidents that are ongoing or have just ended.

@@ -7,16 +7,16 @@ import (
 	"github.com/musterhq/muster/core/history"
 	"github.com/musterhq/muster/internal/diagnosis/doctor"
 	"github.com/musterhq/muster/internal/diagnosis/problem"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestLongIncidentIsRecordedRarelyButNearlyWhole(t *testing.T) {
 	const day = 24 * time.Hour
 	start := time.Now()
-	ongoing := &incident{Event: history.Event{State: history.Ongoing, Time: start, Until: start}}
-	tracker := incidentTracker{byID: map[string]*incident{"down": ongoing}}
+	r := newIncidentFixture(t).newReview(problem.State{}, true, recordWithStatus("pay", registry.StatusCritical))
+	var tracker incidentTracker
 	var records []history.Event
 	for at := start; at.Sub(start) <= day; at = at.Add(incidentInterval) {
-		r := &review{found: []problem.Finding{{ID: "down"}}, current: true}
 		records = append(records, tracker.update(r, at)...)
 	}
 	if n := len(records); n == 0 || n > 100 || records[n-1].Until.Sub(start) < day*9/10 {

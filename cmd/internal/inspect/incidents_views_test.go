@@ -49,12 +49,16 @@ func (emptyHistory) Value(string) []byte          { return nil }
 // review lets the member m3 see a state, in which all leases have expired.
 func (f *incidentFixture) review(s problem.State, current bool, records ...registry.Record) {
 	f.now = f.now.Add(incidentInterval)
+	f.log.Add(f.tracker.update(f.newReview(s, current, records...), f.now)...)
+}
+
+func (f *incidentFixture) newReview(s problem.State, current bool, records ...registry.Record) *review {
 	s.Now, s.Readable = f.now, func(interval.Range) bool { return true }
 	s.History = emptyHistory{}
 	s.Registry = catalog.FromRecords(1, records)
 	s.Unwell, s.Hosts.Registry = new(problem.Index).Unwell(s.Registry), s.Registry
 	s.Hosts.Lease = func(int64) (exists, suspect bool) { return false, false }
-	f.log.Add(f.tracker.update(newReview(&s, "m3", current), f.now)...)
+	return newReview(&s, "m3", current)
 }
 
 // expect checks the IDs and states that a reader of the prefixes gets, and returns the events as

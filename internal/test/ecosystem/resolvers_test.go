@@ -3,7 +3,6 @@ package ecosystem
 import (
 	"context"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -127,13 +126,17 @@ func (r resolver) run(t *testing.T, member string, edit func(string) string) str
 		if p.Ended() {
 			t.Fatalf("%s has ended", r.name)
 		}
-		c, err := net.Dial("tcp", addr)
-		if err == nil {
-			_ = c.Close()
-		}
-		return err == nil
+		return answers(t, "tcp", addr) && answers(t, "udp", addr) // they open one after the other
 	})
 	return addr
+}
+
+// answers reports whether a resolver replies to a query that it neither forwards nor caches.
+func answers(t *testing.T, network, addr string) bool {
+	query := new(dns.Msg).SetQuestion("version.bind.", dns.TypeTXT)
+	query.Question[0].Qclass = dns.ClassCHAOS
+	_, _, err := (&dns.Client{Net: network}).ExchangeContext(t.Context(), query, addr)
+	return err == nil
 }
 
 func waitUntil(t *testing.T, limit time.Duration, what string, cond func() bool) {

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/base/saturate"
 )
 
@@ -64,12 +64,12 @@ func lowerNonEmpty(values []string) []string {
 	return values
 }
 
-// parseSeconds parses a duration such as 30 or 30s and rounds it up to whole seconds.
+// parseSeconds parses a duration such as 30, 30s or 1d and rounds it up to whole seconds.
 func parseSeconds(field, v string) (int64, error) {
 	if n, err := strconv.ParseInt(v, 10, 64); err == nil {
 		return n, nil
 	}
-	d, err := time.ParseDuration(v)
+	d, err := parse.Duration(v)
 	if err != nil {
 		return 0, httpx.Errorf(http.StatusBadRequest, "%s: %q is not a duration: use the form 30 or 30s", field, v)
 	}

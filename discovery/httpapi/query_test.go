@@ -102,6 +102,7 @@ func TestLabelsThatCollideAreTheSameEachTime(t *testing.T) {
 func TestBodyErrorsUseJSONTerms(t *testing.T) {
 	for sent, want := range map[string]string{
 		`{"ttl":"30s"}`: "30", `{"ttl":30}`: "30", `{"ttl":"30"}`: "30", `{"TTL":"1m"}`: "60", `{"ttl":"1500ms"}`: "2",
+		`{"ttl":"1d"}`:                  "86400",
 		`{"ttl":"soon"}`:                `ttl: "soon" is not a duration: use the form 30 or 30s`,
 		`{"ttl":1.5}`:                   "ttl: want a whole number, got a number 1.5",
 		`{"weight":-1}`:                 "weight: want a non-negative whole number, got a number -1",

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster/cmd/internal/inspect/explain"
 	"github.com/musterhq/muster/core/mvcc"
@@ -41,6 +42,12 @@ type participant struct {
 	Item  string          `json:"item,omitempty"` // set only for work queues
 	Etcd  bool            `json:"etcd,omitempty"`
 	By    *explain.Writer `json:"by,omitempty"`
+	// Since is when a holder got the lock, or when a waiter arrived. SinceAtLeast is set if that was
+	// earlier, in history that has been compacted.
+	Since        time.Time `json:"since,omitzero"`
+	SinceAtLeast bool      `json:"since_at_least,omitempty"`
+
+	sinceRev int64
 }
 
 // lockOf returns the lock's name if key belongs to a holder or waiter. It skips the keys of the
@@ -128,11 +135,11 @@ func (a *API) locks(ctx context.Context, q *query) (any, error) {
 	}
 	var revs []int64
 	for _, p := range shown {
-		revs = append(revs, p.Token)
+		revs = append(revs, p.Token, p.sinceRev)
 	}
 	memory := a.readJournals(ctx, r, revs)
 	for _, p := range shown {
-		p.By = memory.Writer(p.Token)
+		p.By, p.Since = memory.Writer(p.Token), memory.Writes[p.sinceRev].Time
 	}
 	list.Missing = memory.Missing
 	return list, nil
@@ -146,7 +153,10 @@ func (r *reader) lock(name string) lockEntry {
 		places := []*participant{}
 		for _, p := range records[:min(len(records), maxParticipants)] {
 			etcd, _ := explain.IsWaiterRecord(p)
-			places = append(places, &participant{Key: p.Key(), Lease: explain.LeaseID(p.Lease()), Token: p.CreateRevision(), Value: preview(p), Mode: line.Mode(p), Etcd: etcd})
+			places = append(places, &participant{
+				Key: p.Key(), Lease: explain.LeaseID(p.Lease()), Token: p.CreateRevision(), Value: preview(p),
+				Mode: line.Mode(p), Etcd: etcd, sinceRev: p.CreateRevision(),
+			})
 		}
 		return places
 	}
@@ -159,6 +169,15 @@ func (r *reader) lock(name string) lockEntry {
 	}
 	if l.Kind == "semaphore" {
 		l.Limit = line.Limit
+	}
+
+	acquired := r.acquisitions(*line, holders[:len(l.Holders)])
+	for _, p := range l.Holders {
+		if rev, waited := acquired[string(p.Key)]; waited {
+			p.sinceRev = rev
+		} else if p.Token < r.OldestRev {
+			p.sinceRev, p.SinceAtLeast = r.OldestRev, true
+		}
 	}
 	return l
 }

@@ -63,6 +63,7 @@ func (a *API) listQueues(ctx context.Context, q *query) (any, error) {
 		if p.By = memory.Writer(rev); p.By != nil {
 			p.By.Time = cmp.Or(memory.Writes[p.Token].Time, p.By.Time)
 		}
+		p.Since = memory.Writes[p.Token].Time
 	}
 	list.Missing = memory.Missing
 	return list, nil

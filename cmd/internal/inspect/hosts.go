@@ -19,6 +19,7 @@ type hostList struct {
 	// Count is the number of hosts that match the search and the state. Counts ignores the state.
 	Count   int                      `json:"count"`
 	Counts  map[hostrecord.State]int `json:"counts"`
+	Silent  int                      `json:"silent"` // how many of the hosts that count as up are silent
 	Hosts   []hosts.Summary          `json:"hosts"`
 	Next    string                   `json:"next,omitempty"`
 	Missing []phrase.Phrase          `json:"missing"`
@@ -59,7 +60,7 @@ type hostDetails struct {
 func (a *API) listHosts(ctx context.Context, q *query) (any, error) {
 	limit, from, search := q.limit(100), q.Get("from"), strings.ToLower(strings.TrimSpace(q.Get("search")))
 	states := []string{string(hostrecord.Up), string(hostrecord.Suspect), string(hostrecord.Lost), string(hostrecord.Left), string(hosts.Unknown)}
-	withWorkers := q.flag("workers")
+	withWorkers, silent := q.flag("workers"), q.choice("silent", "too", "only", "none")
 	var wanted hostrecord.State
 	if q.Get("state") != "" {
 		wanted = hostrecord.State(q.choice("state", states...))
@@ -79,7 +80,10 @@ func (a *API) listHosts(ctx context.Context, q *query) (any, error) {
 			continue
 		}
 		list.Counts[h.State]++
-		if wanted != "" && h.State != wanted {
+		if h.Silent {
+			list.Silent++
+		}
+		if (wanted != "" && h.State != wanted) || (silent != "too" && h.Silent != (silent == "only")) {
 			continue
 		}
 		switch list.Count++; {

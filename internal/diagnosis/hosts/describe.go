@@ -15,6 +15,8 @@ import (
 type Summary struct {
 	Name  string           `json:"name"`
 	State hostrecord.State `json:"state"`
+	// Silent is as in Host.
+	Silent bool `json:"silent,omitempty"`
 	// Recorded is false if the host is known only through its instances.
 	Recorded bool `json:"recorded"`
 	// Malformed says why the host's record cannot be decoded.
@@ -57,6 +59,7 @@ type Instance struct {
 // Summarize describes h. The argument override is the value of the host's override key, or nil.
 func (h *Host) Summarize(override []byte) Summary {
 	s := Summary{Name: h.Name, State: h.State, Address: h.Address(), Services: h.Services(), Instances: len(h.Instances), Problems: []hostrecord.Problem{}}
+	s.Silent = h.Silent
 	for _, v := range h.Instances {
 		if v.Serving {
 			s.Serving++

@@ -31,6 +31,9 @@ const Unknown hostrecord.State = "unknown"
 type Host struct {
 	Name  string
 	State hostrecord.State
+	// Silent is set if the host is up only in that its lease has not expired: the cluster no longer
+	// hears it, and has marked its instances as suspect.
+	Silent bool
 	// Record is nil if the host has no record, or one that is unreadable, malformed or outdated. It
 	// is outdated if it says that the host is gone while the host's instances show otherwise.
 	Record *hostrecord.Host
@@ -140,8 +143,28 @@ func (s Source) derive(name string, a *access) (Host, bool) {
 	default:
 		return Host{}, false
 	}
-	h.Revoked = s.revokedAt(&h)
+	h.Revoked, h.Silent = s.revokedAt(&h), s.isSilent(&h)
 	return h, true
+}
+
+// isSilent reports whether h is up and the leases that show this are all marked as suspect. Like
+// the state of a lease, the result does not depend on which instances the caller may read.
+func (s Source) isSilent(h *Host) bool {
+	if h.State != hostrecord.Up || h.Lease == 0 {
+		return false
+	}
+
+	silent := false
+	for _, v := range s.instances(h.Name, &access{allInstances: true}) {
+		if v.Lease == 0 || (h.Record != nil && v.Lease != h.Lease) {
+			continue
+		}
+		if !v.Suspect {
+			return false
+		}
+		silent = true
+	}
+	return silent
 }
 
 func (s Source) externalAddr(name string) string {

@@ -169,3 +169,28 @@ func TestIndexFollowsTheStore(t *testing.T) {
 	write("c", "3")
 	expect(&machine.View{KV: store.Publish(), History: historyid.ID{Lineage: 1}}, "a3", "b3", "c3")
 }
+
+func TestAHostIsSilentIfTheLeasesThatShowItRunningAreMarked(t *testing.T) {
+	heard, marked := instance("a", "db", "sdk", goneLease+1), instance("a", "web", "a", liveLease)
+	marked.Suspect, marked.SuspectEarly = true, true
+	other := heard
+	other.Suspect, other.SuspectEarly = true, true
+	agent := []*Entry[hostrecord.Host]{entry("a", hostrecord.Host{Lease: liveLease})}
+
+	for name, c := range map[string]struct {
+		records   []*Entry[hostrecord.Host]
+		instances []registry.Record
+		silent    bool
+	}{
+		"silent agent":      {agent, []registry.Record{heard, marked}, true},
+		"silent program":    {agent, []registry.Record{other}, false},
+		"no instances":      {agent, nil, false},
+		"silent registrars": {nil, []registry.Record{other, marked}, true},
+		"one is heard":      {nil, []registry.Record{heard, marked}, false},
+	} {
+		s := Source{Records: c.records, Registry: catalog.FromRecords(1, c.instances), Lease: lookUpLease}
+		if h, _ := s.Get("a"); h.State != hostrecord.Up || h.Silent != c.silent {
+			t.Errorf("%s: got %+v, want a host that is up, with Silent %t", name, h, c.silent)
+		}
+	}
+}

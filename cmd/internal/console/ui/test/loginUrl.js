@@ -7,8 +7,14 @@ import { until } from './support/cluster.js'
 import { startSecure } from './support/secure.js'
 import { Tab } from './support/tab.js'
 
+/** Runs in the page. */
+function isOnTop(element) {
+  const { x, y, width, height } = element.getBoundingClientRect()
+  return element.contains(document.elementFromPoint(x + width / 2, y + height / 2))
+}
+
 test('a login URL of a member that was started with --init', async (t) => {
-  const { cluster, ctl, profile } = await startSecure()
+  const { cluster, ctl, profile, addMember } = await startSecure()
   t.after(() => cluster.stop())
   const { stdout, stderr } = await ctl('console')
   const [, code] = new RegExp(`^${cluster.url}/console/#login=(\\w{26})\n$`).exec(stdout)
@@ -76,5 +82,25 @@ test('a login URL of a member that was started with --init', async (t) => {
     await tab.gone('dialog')
     await tab.sees('Log out client:admin', tab.page)
     assert.match(tab.page.url(), /#\/members\??$/)
+  })
+
+  await t.test('shows the warning about a lost quorum wherever the page is scrolled to', async () => {
+    await ctl('put', 'long', 'line\n'.repeat(40))
+    const second = await addMember()
+    second.kill('SIGKILL')
+    const banner = tab.page.locator('[data-banner=no-quorum]')
+    await banner.waitFor()
+    await tab.visit('keys', { key: 'long' })
+    await tab.sees('Changed at revision')
+
+    for (const width of [1360, 390]) {
+      await tab.page.setViewportSize({ width, height: 600 })
+      await tab.front.getByRole('link').last().focus()
+      await tab.page.evaluate(() => scrollTo(0, document.body.scrollHeight))
+      assert(await tab.page.evaluate(() => scrollY > 200))
+      assert(await banner.evaluate(isOnTop), `the banner is out of view at a width of ${width}`)
+      await tab.tabTo(tab.front.getByRole('searchbox', { name: 'Prefix' }))
+      assert(await tab.page.locator(':focus').evaluate(isOnTop), `the banner covers the focus at a width of ${width}`)
+    }
   })
 })

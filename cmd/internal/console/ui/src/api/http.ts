@@ -1,6 +1,7 @@
 // Every request of the console passes through here.
 import { signal } from '@preact/signals'
 import { say, t } from '../lib/i18n'
+import { withLocalTimes } from '../lib/localTime'
 import { type Bytes, encode, hex } from '../lib/text'
 import { limitedLogin } from './connection'
 import { getToken, setToken } from './token'
@@ -48,7 +49,7 @@ function reasonIn(body: string): string {
   try {
     const { error, message, kind, args } = JSON.parse(body)
     if (kind === 'refused.password') return 'etcdserver: authentication failed'
-    return kind ? say({ kind, args, text: error }) : (message ?? error.message ?? error)
+    return kind ? say({ kind, args, text: error }) : withLocalTimes(message ?? error.message ?? error)
   } catch {
     return body.trim()
   }

@@ -84,6 +84,7 @@ export type HostState = 'up' | 'suspect' | 'lost' | 'left' | 'unknown'
 export type Host = {
   name: string
   state: HostState
+  silent?: boolean
   recorded: boolean
   malformed?: string
   started?: string
@@ -125,7 +126,17 @@ type Samples = { member: string } & Record<'time' | 'requests' | 'writes' | 'syn
 
 export type Version = { rev: number; deleted?: boolean; version?: number; size?: number; by?: Write }
 export type Lease = { id: string; ttl: number; remaining?: number; suspect?: boolean; key_count: number; keys: string[]; writable: boolean }
-export type Place = { key: string; lease: string; token: number; item?: string; value?: string; mode?: 'read' | 'write'; by?: Write }
+export type Place = {
+  key: string
+  lease: string
+  token: number
+  item?: string
+  value?: string
+  mode?: 'read' | 'write'
+  by?: Write
+  since?: string
+  since_at_least?: boolean
+}
 export type Lock = {
   name: string
   kind: 'lock' | 'election' | 'rwlock' | 'semaphore'
@@ -182,13 +193,14 @@ type Answers = Record<`explain/${Subject}`, Explanation> & {
     hidden_critical?: number
     advice?: { problem: Phrase; remedy: Phrase }[]
   }
-  hosts: Paged & { counts: Record<HostState, number>; hosts: Host[]; workers?: Record<string, WorkerCount> }
+  hosts: Paged & { counts: Record<HostState, number>; silent?: number; hosts: Host[]; workers?: Record<string, WorkerCount> }
   host: Head & { host: Host; instances: HostInstance[] }
   events: { events: HistoryEvent[]; next?: string; restricted?: boolean; stale?: boolean; missing: Phrase[] }
   samples: Samples
   revision: Head & { time?: string }
   keys: Paged & { entries: { key: string; folder?: boolean; count?: number; size?: number }[] }
   deleted: Head & { entries: { key: string; deleted_rev: number; by?: Write }[]; next?: string }
+  deletion: Head & { deleted_rev?: number; by?: Write }
   history: Head & { versions: Version[]; next_rev?: number }
   leases: Paged & { leases: Lease[] }
   locks: Paged & { locks: Lock[] }
@@ -242,7 +254,7 @@ export type RoleHolder = {
   services?: string[]
 }
 
-export const inspect = <R extends keyof Answers>(route: R, query: Query, signal: AbortSignal) =>
+export const inspect = <R extends keyof Answers>(route: R, query: Query, signal?: AbortSignal) =>
   get<Answers[R]>(`/v1/inspect/${route}`, query, signal)
 
 /** The next page that has entries. The member bounds the work of one request, so empty pages may come before it. */

@@ -6,11 +6,12 @@ import { read, readFolder } from './kv'
 import { nameOf, registryPrefix, servicePath } from './registry'
 import { write } from './write'
 
+export const hostPrefix = '/muster/hosts/'
 const vanishedPrefix = '/muster/vanished/'
 
 /** Returns the keys that forgetting a host reads and deletes. They include the records of the services that vanished with it. */
 export const forgetHostTargets = (node: string): Target[] => [
-  { key: `/muster/hosts/${node}`, reads: true },
+  { key: hostPrefix + node, reads: true },
   { key: `${registryPrefix}node/${node}`, reads: true },
   { prefix: vanishedPrefix, reads: true },
 ]

@@ -6,6 +6,7 @@ import { session } from './session'
 import { write } from './write'
 
 export const registryPrefix = '/muster/v1/'
+export const instancePrefix = `${registryPrefix}inst/`
 
 export type Counts = { instances: number; serving: number }
 export type Summary = Counts & {

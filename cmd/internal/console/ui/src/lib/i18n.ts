@@ -5,7 +5,8 @@ import hostPhrases from '../locales/hosts.zh-CN.json'
 import explainPhrases from '../locales/phrases.zh-CN.json'
 import problemPhrases from '../locales/problems.zh-CN.json'
 import pageTexts from '../locales/zh-CN.json'
-import { number, time } from './format'
+import { number } from './format'
+import { withLocalTimes } from './localTime'
 import { language } from './preferences'
 import { visible } from './text'
 
@@ -42,10 +43,6 @@ export type Phrase = { kind: string; args?: Record<string, string>; text: string
 
 export function say({ kind, args = {}, text }: Phrase) {
   const template = language.value === 'zh-CN' && (phrases as Record<string, string>)[kind]
-  let sentence = template ? fill(template, { ...args, status: statusWord(args.status) }) : visible(text)
-  for (const stamp of [args.time, args.until, args.reach]) {
-    // An `until` may be a revision, which Date.parse would take for a year or a month.
-    if (/^\d{4}-\d\d-/.test(stamp)) sentence = sentence.replace(stamp, time(stamp))
-  }
-  return sentence
+  const sentence = template ? fill(template, { ...args, status: statusWord(args.status) }) : visible(text)
+  return withLocalTimes(sentence, [args.key, args.name, args.prefix, args.output].join())
 }

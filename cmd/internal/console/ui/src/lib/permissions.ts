@@ -58,3 +58,12 @@ export function mayRead(prefix: Key) {
   const readable = session.value?.readable
   return !readable || cover(readable.map(decodeRange), rangeOf({ prefix }))
 }
+
+export type Share = 'all' | 'some' | 'none'
+
+/** Returns how many of the keys with these prefixes the user may read. */
+export function readableShare(...prefixes: Key[]): Share {
+  if (prefixes.every(mayRead)) return 'all'
+  const ranges = session.value?.readable?.map(decodeRange) ?? []
+  return prefixes.some((prefix) => clip(ranges, rangeOf({ prefix })).length > 0) ? 'some' : 'none'
+}

@@ -1,5 +1,5 @@
 import { useSignal } from '@preact/signals'
-import { changeAccess } from '../../api/auth'
+import { changeAccess, newName } from '../../api/auth'
 import { ctl } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
 import { Confirm } from '../../parts/Confirm'
@@ -11,8 +11,8 @@ export function AddRole() {
     <Confirm
       title={t('Add role')}
       verb={t('Save')}
-      command={ctl('role add', [name.value])}
-      action={() => changeAccess('role/add', { name: name.value })}
+      command={ctl('role add', [name.value.trim()])}
+      action={() => changeAccess('role/add', { name: newName(name.value) })}
     >
       <Field label={t('Name')} value={name} />
     </Confirm>

@@ -1,5 +1,5 @@
 import { useSignal } from '@preact/signals'
-import { changeAccess } from '../../api/auth'
+import { changeAccess, newName } from '../../api/auth'
 import { ctl } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
 import { Confirm } from '../../parts/Confirm'
@@ -13,14 +13,14 @@ export function EditUser({ user }: { user?: string }) {
 
   async function action() {
     if (password.value !== repeated.value) throw new Error(t('The two passwords differ.'))
-    await changeAccess(user ? 'user/changepw' : 'user/add', { name: name.value, password: password.value })
+    await changeAccess(user ? 'user/changepw' : 'user/add', { name: user ?? newName(name.value), password: password.value })
   }
 
   return (
     <Confirm
       title={user ? t('Set the password of {user}', { user }) : t('Add user')}
       verb={t('Save')}
-      command={ctl(user ? 'user passwd' : 'user add', [name.value])}
+      command={ctl(user ? 'user passwd' : 'user add', [user ?? name.value.trim()])}
       action={action}
     >
       {!user && <Field label={t('User name')} value={name} />}

@@ -1,17 +1,21 @@
-import type { ComponentChild } from 'preact'
 import { inspect } from '../../api/inspect'
 import { t } from '../../lib/i18n'
+import { readableShare } from '../../lib/permissions'
 import { route } from '../../lib/route'
 import { fromBase64, keyBytes } from '../../lib/text'
 import { useCursor } from '../../lib/useCursor'
 import { useLoad } from '../../lib/useLoad'
 import { Gaps } from '../../parts/Gaps'
+import type { IconName } from '../../parts/Icon'
 import { Loaded } from '../../parts/Loaded'
+import { NoEntries } from '../../parts/NoEntries'
 import { Pager } from '../../parts/Pager'
 import { Search } from '../../parts/Search'
 import { LockCard } from './LockCard'
 
-export function LockList({ elections, empty }: { elections: 'only' | 'none'; empty: ComponentChild }) {
+type Props = { elections: 'only' | 'none'; icon: IconName; example: string; empty: string }
+
+export function LockList({ elections, icon, example, empty }: Props) {
   const { prefix = '' } = route.value.params
   const cursor = useCursor<string>([prefix])
   const query = { elections, prefix: keyBytes(prefix), from: fromBase64(cursor.at), limit: 20 }
@@ -25,7 +29,13 @@ export function LockList({ elections, empty }: { elections: 'only' | 'none'; emp
         {(page) => (
           <>
             <Gaps of={page} />
-            {page.locks.length === 0 && <div class="card">{empty}</div>}
+            {page.locks.length === 0 && (
+              <div class="card">
+                <NoEntries filtered={Boolean(prefix || cursor.at)} sees={readableShare(prefix)} icon={icon} example={example}>
+                  {empty}
+                </NoEntries>
+              </div>
+            )}
             {page.locks.map((lock) => (
               <LockCard key={lock.name} lock={lock} />
             ))}

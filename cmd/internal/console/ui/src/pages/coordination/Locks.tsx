@@ -1,6 +1,5 @@
 import { ctl } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
-import { Empty } from '../../parts/Empty'
 import { Page } from '../../parts/Page'
 import { LockList } from './LockList'
 
@@ -11,14 +10,7 @@ export function Locks() {
       about={t('Who holds each lock or semaphore, and who waits. Locks of etcd clients are included.')}
       command={ctl('explain lock')}
     >
-      <LockList
-        elections="none"
-        empty={
-          <Empty icon="locks" example="muster ctl lock nightly">
-            {t('No lock is held.')}
-          </Empty>
-        }
-      />
+      <LockList elections="none" icon="locks" example="muster ctl lock nightly" empty={t('No lock is held.')} />
     </Page>
   )
 }

@@ -37,7 +37,19 @@ export function Places({ name, of: { holders, waiters }, total, holderIs, detail
           { title: t('Client'), cell: ({ by }) => writer(by) || '–' },
           { title: t('Lease'), cell: ({ lease }) => lease && <LeaseLink id={lease} /> },
           { title: t('Fencing token'), kind: 'number', cell: ({ token }) => token || '–' },
-          { title: t('Age'), kind: 'number', cell: ({ by }) => (by ? <Age when={by.time} /> : '–') },
+          {
+            title: t('Age'),
+            kind: 'number',
+            cell: ({ since, since_at_least }) =>
+              since ? (
+                <time dateTime={since}>
+                  {since_at_least && '≥ '}
+                  <Age when={since} />
+                </time>
+              ) : (
+                '–'
+              ),
+          },
           actions,
         ]}
       />

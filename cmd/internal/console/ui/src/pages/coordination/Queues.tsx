@@ -1,13 +1,14 @@
 import { inspect } from '../../api/inspect'
 import { ctl } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
+import { readableShare } from '../../lib/permissions'
 import { route } from '../../lib/route'
 import { fromBase64, keyBytes, typedKey } from '../../lib/text'
 import { useCursor } from '../../lib/useCursor'
 import { useLoad } from '../../lib/useLoad'
-import { Empty } from '../../parts/Empty'
 import { Gaps } from '../../parts/Gaps'
 import { Loaded } from '../../parts/Loaded'
+import { NoEntries } from '../../parts/NoEntries'
 import { Page } from '../../parts/Page'
 import { Pager } from '../../parts/Pager'
 import { Search } from '../../parts/Search'
@@ -45,9 +46,14 @@ function QueueList() {
             <Gaps of={page} />
             {page.queues.length === 0 && (
               <div class="card">
-                <Empty icon="queues" example="muster ctl queue put mail hello">
+                <NoEntries
+                  filtered={Boolean(prefix || cursor.at)}
+                  sees={readableShare(prefix)}
+                  icon="queues"
+                  example="muster ctl queue put mail hello"
+                >
                   {t('No queues.')}
-                </Empty>
+                </NoEntries>
               </div>
             )}
             {page.queues.map((queue) => (

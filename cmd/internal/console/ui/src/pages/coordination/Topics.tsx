@@ -1,13 +1,14 @@
 import { inspect } from '../../api/inspect'
 import { ctl } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
+import { readableShare } from '../../lib/permissions'
 import { route } from '../../lib/route'
 import { fromBase64, keyBytes, typedKey } from '../../lib/text'
 import { useCursor } from '../../lib/useCursor'
 import { useLoad } from '../../lib/useLoad'
-import { Empty } from '../../parts/Empty'
 import { Gaps } from '../../parts/Gaps'
 import { Loaded } from '../../parts/Loaded'
+import { NoEntries } from '../../parts/NoEntries'
 import { Page } from '../../parts/Page'
 import { Pager } from '../../parts/Pager'
 import { Search } from '../../parts/Search'
@@ -40,9 +41,14 @@ function TopicList() {
             <Gaps of={page} />
             {page.topics.length === 0 && (
               <div class="card">
-                <Empty icon="topics" example="muster ctl topic publish prices 42">
+                <NoEntries
+                  filtered={Boolean(prefix || cursor.at)}
+                  sees={readableShare(prefix)}
+                  icon="topics"
+                  example="muster ctl topic publish prices 42"
+                >
                   {t('No topics.')}
-                </Empty>
+                </NoEntries>
               </div>
             )}
             {page.topics.map((topic) => (

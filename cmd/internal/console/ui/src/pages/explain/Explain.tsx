@@ -1,5 +1,6 @@
 import { ctl } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
+import { withZone } from '../../lib/localTime'
 import { go, link, route } from '../../lib/route'
 import { keyBytes } from '../../lib/text'
 import { useDraft } from '../../lib/useDraft'
@@ -11,15 +12,6 @@ import { Select } from '../../parts/Select'
 import { Explanation } from './Explanation'
 
 const examples = { service: 'web, web.shop, web/web-1', node: 'h12', key: '/app/config', lock: 'nightly' }
-
-/** The member would read a time without a zone in its own zone. The user means the browser's. */
-function withZone(at: string) {
-  const [, day, hours, minutes, seconds = 0] = /^(?:(\d{4}-\d\d-\d\d)[T ])?([01]?\d|2[0-3]):([0-5]\d)(?::([0-5]\d))?$/.exec(at) ?? []
-  const date = day ? new Date(`${day}T00:00`) : new Date()
-  date.setHours(Number(hours), Number(minutes), Number(seconds), 0)
-  if (!day && date > new Date()) date.setDate(date.getDate() - 1)
-  return date.toJSON() ?? at
-}
 
 export function Explain() {
   const { params } = route.value

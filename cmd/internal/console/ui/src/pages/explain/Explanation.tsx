@@ -54,6 +54,7 @@ export function Explanation({ kind, name, at, rev }: { kind: Subject; name: stri
           </Card>
           <Card title={t('Timeline, newest first')} actions={filter}>
             <Timeline
+              filtered={events.length > 0}
               events={qualifyStarts(events)
                 .filter(({ level }) => !only || level === 'warn' || level === 'bad')
                 .reverse()}

@@ -3,8 +3,8 @@ import { withShortReason } from '../../lib/checkSummary'
 import { time } from '../../lib/format'
 import { say, t } from '../../lib/i18n'
 import { writer } from '../../lib/writer'
-import { Empty } from '../../parts/Empty'
 import { Icon } from '../../parts/Icon'
+import { NoEntries } from '../../parts/NoEntries'
 import { EventDiff } from './EventDiff'
 
 const icons = { info: 'info', good: 'check', warn: 'alert', bad: 'close' } as const
@@ -13,8 +13,8 @@ const icons = { info: 'info', good: 'check', warn: 'alert', bad: 'close' } as co
 const sentence = (event: Event) =>
   event.kind === 'key.overwritten' && event.diff?.length ? t('The key was overwritten.') : say(withShortReason(event))
 
-export function Timeline({ events }: { events: Event[] }) {
-  if (events.length === 0) return <Empty>{t('No events.')}</Empty>
+export function Timeline({ events, filtered }: { events: Event[]; filtered: boolean }) {
+  if (events.length === 0) return <NoEntries filtered={filtered}>{t('No events.')}</NoEntries>
   return (
     <ol class="timeline">
       {events.map((event) => (

@@ -3,15 +3,16 @@ import { shortIncident } from '../../lib/checkSummary'
 import { ctl } from '../../lib/ctl'
 import { duration, time } from '../../lib/format'
 import { t } from '../../lib/i18n'
+import { withLocalTimes, withZone } from '../../lib/localTime'
 import { adjust, route } from '../../lib/route'
 import { visible } from '../../lib/text'
 import { useCursor } from '../../lib/useCursor'
 import { useLoad } from '../../lib/useLoad'
 import { Badge } from '../../parts/Badge'
 import { Choice } from '../../parts/Choice'
-import { Empty } from '../../parts/Empty'
 import { Gaps } from '../../parts/Gaps'
 import { Loaded } from '../../parts/Loaded'
+import { NoEntries } from '../../parts/NoEntries'
 import { Notice } from '../../parts/Notice'
 import { Page } from '../../parts/Page'
 import { Pager } from '../../parts/Pager'
@@ -35,7 +36,7 @@ function Description({ event: { action, detail, count = 1, state, seconds = 0 } 
   return (
     <>
       {!state && <strong>{visible(action)} </strong>}
-      {visible(state ? shortIncident(detail) : detail)}
+      {withLocalTimes(visible(state ? shortIncident(detail) : detail))}
       {notes.length > 0 && <small class="aside">{notes.join(', ')}</small>}
     </>
   )
@@ -52,7 +53,14 @@ function Author({ event: { automatic, user, from } }: { event: HistoryEvent }) {
 
 export function History() {
   const { since = '24h', until, kind = '', service, host, user } = route.value.params
-  const filter = { since, until, kind, service: service?.trim(), host: host?.trim(), user: user?.trim() }
+  const filter = {
+    since: withZone(since),
+    until: until && withZone(until),
+    kind,
+    service: service?.trim(),
+    host: host?.trim(),
+    user: user?.trim(),
+  }
   const cursor = useCursor<string>(Object.values(filter))
   const query = { ...filter, from: cursor.at, limit: pageSize }
   const events = useLoad((signal) => inspect('events', query, signal), [query], { every: 10_000, keep: true })
@@ -94,7 +102,14 @@ export function History() {
                 label={t('History')}
                 rows={page.events}
                 id={(event) => event.time + event.id}
-                empty={<Empty>{t('Nothing matches.')}</Empty>}
+                empty={
+                  <NoEntries
+                    filtered={Boolean(kind || filter.service || filter.host || filter.user || cursor.at)}
+                    sees={page.restricted ? 'some' : 'all'}
+                  >
+                    {t('No events in this period.')}
+                  </NoEntries>
+                }
                 columns={[
                   { title: t('Time'), cell: (event) => time(event.time) },
                   { title: t('Kind'), cell: (e) => <Badge tone={e.severity ? tones[e.severity] : 'plain'}>{names[e.kind]}</Badge> },

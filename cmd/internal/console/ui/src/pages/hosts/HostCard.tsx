@@ -20,6 +20,11 @@ export function HostCard({ host }: { host: Host }) {
             {t('The host stopped renewing its lease. Check that it runs, that its agent runs, and that it can reach the cluster.')}
           </Notice>
         )}
+        {host.silent && (
+          <Notice tone="warn">
+            {t('The cluster no longer hears this host. It will be lost when its lease expires, unless it returns.')}
+          </Notice>
+        )}
         {state === 'suspect' && (
           <Notice tone="warn">{t('The lease of this host is overdue. Its instances get traffic only where too few others remain.')}</Notice>
         )}
@@ -36,7 +41,7 @@ export function HostCard({ host }: { host: Host }) {
           of={[
             [t('Address'), host.address && <code>{visible(host.address)}</code>],
             [t('Release'), visible(host.release) || t('Unknown')],
-            [t('Since'), since && <Since when={since} />],
+            [t('Since'), since && !host.silent && <Since when={since} />],
             [t('Last contact'), last_contact ? <Since when={last_contact} /> : t('Unknown')],
             [t('Agent stopped'), stopped && <Since when={stopped} />],
           ]}

@@ -1,13 +1,16 @@
 import type { Host, HostInstance } from '../../api/inspect'
+import { instancePrefix } from '../../api/registry'
 import { shortReason } from '../../lib/checkSummary'
 import { t } from '../../lib/i18n'
+import { readableShare } from '../../lib/permissions'
 import { link } from '../../lib/route'
 import { visible } from '../../lib/text'
 import { Card } from '../../parts/Card'
 import { CheckOutput } from '../../parts/CheckOutput'
-import { Empty } from '../../parts/Empty'
+import { NoEntries } from '../../parts/NoEntries'
 import { ServiceLink } from '../../parts/SubjectLinks'
 import { Table } from '../../parts/Table'
+import { failingFirst } from '../services/failingFirst'
 import { trafficTitle } from '../services/serviceCells'
 import { Status } from '../services/Status'
 
@@ -52,9 +55,13 @@ export function HostInstances({ host: { services = [], more_services }, instance
     <Card title={trafficTitle(instances)}>
       <Table
         label={t('Instances')}
-        rows={instances.toSorted((a, b) => Number(a.status === 'PASSING') - Number(b.status === 'PASSING'))}
+        rows={failingFirst(instances)}
         id={({ service, id }) => `${service}/${id}`}
-        empty={<Empty icon="services">{t('No instances.')}</Empty>}
+        empty={
+          <NoEntries sees={readableShare(instancePrefix)} icon="services">
+            {t('No instances.')}
+          </NoEntries>
+        }
         columns={[
           { title: t('Service'), cell: ({ service }) => <ServiceLink name={service} /> },
           { title: t('Instance'), cell: ({ service, id }) => <a href={link('services', { service, instance: id })}>{visible(id)}</a> },

@@ -5,10 +5,14 @@ import { Badge, type Tone } from '../../parts/Badge'
 import { Meter } from '../../parts/Meter'
 import { workerCount } from '../services/serviceCells'
 
-const tones: Record<HostState, Tone> = { up: 'good', suspect: 'warn', lost: 'bad', left: 'plain', unknown: 'warn' }
+/** A host's state as the console shows it. The member counts a silent host as up, because its lease has not expired. */
+export type ShownState = HostState | 'silent'
 
-export const stateNames = (): Record<HostState, string> => ({
+const tones: Record<ShownState, Tone> = { up: 'good', silent: 'warn', suspect: 'warn', lost: 'bad', left: 'plain', unknown: 'warn' }
+
+export const stateNames = (): Record<ShownState, string> => ({
   up: t('Up'),
+  silent: t('Silent'),
   suspect: t('Suspect'),
   lost: t('Lost'),
   left: t('Left'),
@@ -16,11 +20,12 @@ export const stateNames = (): Record<HostState, string> => ({
 })
 
 /** Shows a host's state, an operator's override, and whether the agent has stopped or reports problems. */
-export function HostStatus({ host: { state, override, problems = [], stopped, revoked } }: { host: Host }) {
+export function HostStatus({ host: { state, silent, override, problems = [], stopped, revoked } }: { host: Host }) {
   const running = state === 'up' || state === 'suspect'
+  const shown = silent ? 'silent' : state
   return (
     <span class="row">
-      <Badge tone={tones[state]}>{stateNames()[state]}</Badge>
+      <Badge tone={tones[shown]}>{stateNames()[shown]}</Badge>
       {revoked && <Badge tone="info">{t('Revoked')}</Badge>}
       {override?.admin && <Badge tone="info">{override.admin === 'maintenance' ? t('Maintenance') : t('Draining')}</Badge>}
       {running && stopped && <Badge tone="warn">{t('Agent stopped')}</Badge>}

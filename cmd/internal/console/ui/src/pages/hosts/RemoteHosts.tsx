@@ -3,8 +3,8 @@ import { t } from '../../lib/i18n'
 import { link } from '../../lib/route'
 import { visible } from '../../lib/text'
 import { useLoad } from '../../lib/useLoad'
-import { Empty } from '../../parts/Empty'
 import { Loaded } from '../../parts/Loaded'
+import { NoEntries } from '../../parts/NoEntries'
 import { Search } from '../../parts/Search'
 import { Table } from '../../parts/Table'
 import { Traffic } from './HostStatus'
@@ -25,7 +25,11 @@ export function RemoteHosts({ dc, search }: { dc: string; search: string }) {
               label={t('Hosts')}
               rows={all.filter(({ node, address = '' }) => node.includes(search) || address.includes(search))}
               id={({ node }) => node}
-              empty={<Empty>{t('Nothing matches.')}</Empty>}
+              empty={
+                <NoEntries filtered={all.length > 0} icon="hosts">
+                  {t('No hosts.')}
+                </NoEntries>
+              }
               columns={[
                 { title: t('Host'), cell: ({ node }) => <a href={link('services', { dc, q: node })}>{visible(node)}</a> },
                 { title: t('Address'), kind: 'mono', cell: ({ address }) => visible(address) || '–' },

@@ -1,11 +1,12 @@
 import { listKeys } from '../../api/inspect'
 import { time } from '../../lib/format'
 import { t } from '../../lib/i18n'
+import { readableShare } from '../../lib/permissions'
 import { type Key, keyBytes, keyFromBase64 } from '../../lib/text'
 import { useCursor } from '../../lib/useCursor'
 import { useLoad } from '../../lib/useLoad'
-import { Empty } from '../../parts/Empty'
 import { Loaded } from '../../parts/Loaded'
+import { NoEntries } from '../../parts/NoEntries'
 import { Pager } from '../../parts/Pager'
 import { pageSize } from '../../parts/Table'
 import { DeletedFolders } from './DeletedFolders'
@@ -22,7 +23,7 @@ export function DeletedKeys({ prefix, rev }: { prefix: Key; rev: number }) {
     <Loaded from={page}>
       {({ entries, next }) => (
         <>
-          {entries.length === 0 && <Empty>{t('The history has no deleted keys here.')}</Empty>}
+          {entries.length === 0 && <NoEntries sees={readableShare(prefix)}>{t('The history has no deleted keys here.')}</NoEntries>}
           <ul>
             <DeletedFolders prefix={prefix} keys={entries.map(({ key }) => keyFromBase64(key))} />
             {entries.map(({ key, deleted_rev, by }) => (

@@ -1,6 +1,7 @@
 import { inspect } from '../../api/inspect'
 import { number } from '../../lib/format'
 import { t } from '../../lib/i18n'
+import { mayRead } from '../../lib/permissions'
 import { here, link } from '../../lib/route'
 import { type Key, keyBytes } from '../../lib/text'
 import { useLoad } from '../../lib/useLoad'
@@ -34,7 +35,7 @@ export function FolderCard({ folder, rev }: { folder: Key; rev: number }) {
       <Loaded from={listing}>
         {({ count }) => (
           <div class="totals">
-            <Facts of={[[t('Keys'), number(count)]]} />
+            <Facts of={[[mayRead(folder) ? t('Keys') : t('Keys that you may read'), number(count)]]} />
           </div>
         )}
       </Loaded>

@@ -1,12 +1,12 @@
 import { listKeys } from '../../api/inspect'
-import { session } from '../../api/session'
 import { size } from '../../lib/format'
 import { t } from '../../lib/i18n'
+import { readableShare } from '../../lib/permissions'
 import { folderOf, type Key, keyBytes, keyFromBase64 } from '../../lib/text'
 import { useCursor } from '../../lib/useCursor'
 import { useLoad } from '../../lib/useLoad'
-import { Empty } from '../../parts/Empty'
 import { Loaded } from '../../parts/Loaded'
+import { NoEntries } from '../../parts/NoEntries'
 import { Pager } from '../../parts/Pager'
 import { pageSize } from '../../parts/Table'
 import { FolderNode } from './FolderNode'
@@ -23,14 +23,16 @@ export function KeyList({ prefix, rev, search = '', flat }: Props) {
     [query, cursor.at],
     { keep: true },
   )
-  const empty =
-    prefix || search || rev ? (
-      <Empty>{t('Nothing matches.')}</Empty>
-    ) : (
-      <Empty icon="keys" example="muster ctl put greeting hello">
-        {session.value?.root ? t('The store is empty.') : t('There are no keys that you may read.')}
-      </Empty>
-    )
+  const empty = (
+    <NoEntries
+      filtered={Boolean(prefix || search || cursor.at)}
+      sees={readableShare(prefix)}
+      icon="keys"
+      example={rev ? undefined : 'muster ctl put greeting hello'}
+    >
+      {rev ? t('The store was empty at this revision.') : t('The store is empty.')}
+    </NoEntries>
+  )
   return (
     <Loaded from={page}>
       {({ entries, next, folder }) => (

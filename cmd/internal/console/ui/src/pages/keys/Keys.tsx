@@ -42,7 +42,7 @@ export function Keys() {
     <Page title={t('Keys')} about={t('What the store holds, now or at an earlier revision.')} command={command} actions={!rev && create}>
       <div class="row">
         {view !== 'deleted' && <Search param="q" label={t('Search key names')} />}
-        <Search param="prefix" label={t('Prefix')} icon="folder" />
+        <Search param="prefix" label={t('Prefix')} icon="folder" alsoSets={{ folder: '', key: '' }} />
         <Choice
           label={t('View')}
           value={view}

@@ -1,5 +1,5 @@
 import { inspect, type Lease } from '../../api/inspect'
-import { readOnly } from '../../api/session'
+import { readOnly, session } from '../../api/session'
 import { ctl } from '../../lib/ctl'
 import { t } from '../../lib/i18n'
 import { route } from '../../lib/route'
@@ -8,11 +8,11 @@ import { useCursor } from '../../lib/useCursor'
 import { useLoad } from '../../lib/useLoad'
 import { Action } from '../../parts/Action'
 import { Badge } from '../../parts/Badge'
-import { Empty } from '../../parts/Empty'
 import { Gaps } from '../../parts/Gaps'
 import { KeyLink } from '../../parts/KeyLink'
 import { LeaseLink } from '../../parts/LeaseLink'
 import { Loaded } from '../../parts/Loaded'
+import { NoEntries } from '../../parts/NoEntries'
 import { Page } from '../../parts/Page'
 import { Pager } from '../../parts/Pager'
 import { Search } from '../../parts/Search'
@@ -62,9 +62,14 @@ export function Leases() {
                 rows={page.leases}
                 id={({ id }) => id}
                 empty={
-                  <Empty icon="leases" example="muster ctl lease grant 60">
+                  <NoEntries
+                    filtered={Boolean(cursor.at)}
+                    sees={session.value?.root ? 'all' : 'some'}
+                    icon="leases"
+                    example="muster ctl lease grant 60"
+                  >
                     {t('No leases.')}
-                  </Empty>
+                  </NoEntries>
                 }
                 columns={[
                   { title: t('Lease'), kind: 'mono', cell: ({ id }) => <LeaseLink id={id} /> },

@@ -14,7 +14,7 @@ export function Drain({ target }: { target: Target }) {
   const reason = useSignal('')
   const lasts = useSignal('1h')
   const state = useSignal('drain')
-  const decision = { for: lasts.value, reason: reason.value }
+  const decision = { for: lasts.value.trim(), reason: reason.value }
   const last = useLoad((signal) => lastServing(target, signal), [target.path], { every: 2000 })
   const current = useLoad((signal) => readOverride(target, signal), [target.path], { every: 2000 })
   const busy = last.busy || current.busy
@@ -72,7 +72,7 @@ export function Drain({ target }: { target: Target }) {
       </div>
       <Field label={t('Reason')} value={reason} optional />
       <div class="fields">
-        <Field label={t('Duration, such as 30m or 2h')} value={lasts} />
+        <Field label={t('Duration, such as 30m, 2h or 1d')} value={lasts} />
         <Select
           label={t('Status')}
           value={state}

@@ -5,20 +5,20 @@ import { mayWrite } from '../../lib/permissions'
 import { here } from '../../lib/route'
 import { visible } from '../../lib/text'
 import { Badge } from '../../parts/Badge'
-import { Empty } from '../../parts/Empty'
+import { NoEntries } from '../../parts/NoEntries'
 import { HostLink } from '../../parts/SubjectLinks'
 import { Table } from '../../parts/Table'
 import { ResumeInstance } from './ResumeInstance'
 import { Status } from './Status'
 import { DrainAction } from './TrafficActions'
 
-type Props = { service: string; instances: Instance[]; chosen?: string; local: boolean }
+type Props = { service: string; instances: Instance[]; filtered: boolean; chosen?: string; local: boolean }
 
 function addresses({ endpoints }: Instance) {
   return endpoints?.map(({ addr, port }) => visible(addr.includes(':') ? `[${addr}]:${port}` : `${addr}:${port}`)).join('\n')
 }
 
-export function InstanceTable({ service, instances, chosen, local }: Props) {
+export function InstanceTable({ service, instances, filtered, chosen, local }: Props) {
   function actions(instance: Instance) {
     return (
       <>
@@ -34,7 +34,11 @@ export function InstanceTable({ service, instances, chosen, local }: Props) {
       rows={instances}
       id={({ id }) => id}
       perPage={10}
-      empty={<Empty icon="services">{t('No instances.')}</Empty>}
+      empty={
+        <NoEntries filtered={filtered} icon="services">
+          {t('No instances.')}
+        </NoEntries>
+      }
       columns={[
         {
           title: t('Instance'),

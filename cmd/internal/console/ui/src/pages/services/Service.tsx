@@ -12,6 +12,7 @@ import { Page } from '../../parts/Page'
 import { Search } from '../../parts/Search'
 import { Datacenters } from './Datacenters'
 import { DnsAnswers } from './DnsAnswers'
+import { failingFirst } from './failingFirst'
 import { InstanceCard } from './InstanceCard'
 import { InstanceTable } from './InstanceTable'
 import { trafficTitle } from './serviceCells'
@@ -21,17 +22,13 @@ import { VanishedNotice } from './VanishedNotice'
 export function Service({ name, dc }: { name: string; dc?: string }) {
   const instances = useLoad((signal) => listInstances(name, dc, signal), [name, dc], { every: dc ? 3000 : undefined })
   const { instance, q = '' } = route.value.params
-  const all = instances.data ?? []
+  const all = failingFirst(instances.data ?? [])
   const shown = all.filter(({ id, original_id = '', node = '', tags = [], endpoints = [] }) =>
     [id, original_id, node, ...tags, ...endpoints.map(({ addr }) => addr)].some((text) =>
       text.toLowerCase().includes(q.trim().toLowerCase()),
     ),
   )
-  const chosen =
-    all.find(({ id }) => id === instance) ??
-    shown.find(({ status }) => status === 'CRITICAL') ??
-    shown.find(({ status }) => status !== 'PASSING') ??
-    shown[0]
+  const chosen = instance ? all.find(({ id }) => id === instance) : shown[0]
   const serving = all.filter(({ serving }) => serving).length
   return (
     <Page
@@ -41,6 +38,12 @@ export function Service({ name, dc }: { name: string; dc?: string }) {
       actions={!dc && <ExplainLink kind="service" name={name} />}
     >
       <Datacenters chosen={dc} />
+      {instance && instances.data && !chosen && (
+        <Notice tone="warn">
+          {t('The instance {id} has left, or was never registered.', { id: instance })}{' '}
+          {!dc && <a href={link('explain', { kind: 'service', name: `${name}/${instance}` })}>{t('See what happened')}</a>}
+        </Notice>
+      )}
       {!dc && instances.data?.length === 0 && <VanishedNotice service={name} />}
       {all.some(({ status, serving }) => serving && status === 'CRITICAL') && (
         <Notice tone="warn">
@@ -53,7 +56,7 @@ export function Service({ name, dc }: { name: string; dc?: string }) {
             title={trafficTitle(all.map(({ serving, endpoints }) => ({ serving, worker: !endpoints?.length })))}
             actions={<Search param="q" label={t('Filter by ID, host, address or tag')} />}
           >
-            <InstanceTable service={name} instances={shown} chosen={chosen?.id} local={!dc} />
+            <InstanceTable service={name} instances={shown} filtered={all.length > 0} chosen={chosen?.id} local={!dc} />
           </Card>
         )}
       </Loaded>

@@ -18,3 +18,8 @@ etcd3.Etcd3 = class extends Etcd3 {
     super(options);
   }
 };
+
+// Like the member, the suite's proxy must be reached by name.
+require(`${ETCD3}/lib/test/util`).Proxy.prototype.address = function () {
+  return `localhost:${this.port}`;
+};

@@ -143,6 +143,9 @@ func (j *Journal) WrittenBy(rev int64) (t time.Time, ok bool) {
 	if at := j.timeLocked(rev); at != 0 {
 		return time.Unix(0, at).UTC(), true
 	}
+	if w, ok := findWrite(j.authors.writes, rev); ok {
+		return w.Time, true
+	}
 
 	i := sort.Search(len(j.spans), func(i int) bool { return j.spans[i].last >= rev })
 	if i == len(j.spans) || j.spans[i].end == 0 {

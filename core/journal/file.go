@@ -153,23 +153,12 @@ func (enc *writeEncoder) appendPage(b []byte, p *page, last int64) []byte {
 	return b
 }
 
-// Load replaces the journal's content with data, which Save must have written for the same state.
-// After an error the journal is unchanged.
+// Load replaces all but the table of authors with data, which Save must have written for the same
+// state. After an error the journal is unchanged.
 func (j *Journal) Load(data []byte, at State) error {
-	end := len(data) - crc32.Size
-	switch {
-	case end <= len(magic) || !bytes.HasPrefix(data, []byte(magic)):
-		return ErrDamaged
-	case data[len(magic)] > version:
-		return fmt.Errorf("%w (format version %d)", ErrVersion, data[len(magic)])
-	case data[len(magic)] != version || crc32.Checksum(data[:end], castagnoli) != binary.LittleEndian.Uint32(data[end:]):
-		return ErrDamaged
-	}
-	d := decoder{varint.Reader{Rest: data[len(magic)+1 : end]}}
-	for _, want := range at.numbers() {
-		if d.Int() != want {
-			return ErrOtherState
-		}
+	d, err := openFile(data, magic, version, at)
+	if err != nil {
+		return err
 	}
 	var loaded Journal
 	d.readIndex(&loaded, at.Rev)
@@ -184,6 +173,26 @@ func (j *Journal) Load(data []byte, at State) error {
 	defer j.mu.Unlock()
 	j.pages, j.absences, j.spans, j.origin = loaded.pages, loaded.absences, loaded.spans, loaded.origin
 	return nil
+}
+
+// openFile checks a file's format, checksum and state, and returns a decoder for the rest.
+func openFile(data []byte, magic string, version byte, at State) (*decoder, error) {
+	end := len(data) - crc32.Size
+	switch {
+	case end <= len(magic) || !bytes.HasPrefix(data, []byte(magic)):
+		return nil, ErrDamaged
+	case data[len(magic)] > version:
+		return nil, fmt.Errorf("%w (format version %d)", ErrVersion, data[len(magic)])
+	case data[len(magic)] != version || crc32.Checksum(data[:end], castagnoli) != binary.LittleEndian.Uint32(data[end:]):
+		return nil, ErrDamaged
+	}
+	d := &decoder{varint.Reader{Rest: data[len(magic)+1 : end]}}
+	for _, want := range at.numbers() {
+		if d.Int() != want {
+			return nil, ErrOtherState
+		}
+	}
+	return d, nil
 }
 
 // A decoder reads the numbers of a saved journal, and remembers whether any was invalid.

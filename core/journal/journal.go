@@ -8,9 +8,10 @@
 // in the store would cost bytes for every version of every key.
 //
 // A journal holds about the last [Capacity] revisions, and a coarse index from times to revisions
-// that reaches back at least a week (clock.go). A member saves it with each checkpoint (file.go). It
-// is not replicated state, and may have gaps or be lost. It reads no clock. All methods are safe for
-// concurrent use.
+// that reaches back at least a week (clock.go). Its table of authors keeps older revisions for as
+// long as they are the last change of a key (authors.go). A member saves it with each checkpoint
+// (file.go). It is not replicated state, and may have gaps or be lost. It reads no clock. All methods
+// are safe for concurrent use.
 package journal
 
 import (
@@ -71,6 +72,7 @@ type Journal struct {
 	absences []Absence
 	spans    []span // the time index, in order of revision
 	origin   int64  // the revision with which the cluster began, or 0 if it is unknown
+	authors  authorTable
 }
 
 // A page holds the entries of pageSize consecutive revisions. An entry stores each name as an index
@@ -159,13 +161,13 @@ func (j *Journal) Attribute(rev int64, member, command uint64, address string) {
 	}
 }
 
-// Lookup returns the write that created a revision, if the journal has it.
+// Lookup returns the write that created a revision, if the pages or the table of authors have it.
 func (j *Journal) Lookup(rev int64) (Write, bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	p := j.pageLocked(rev)
 	if p == nil || p.entries[rev-p.first].time == 0 {
-		return Write{}, false
+		return findWrite(j.authors.writes, rev)
 	}
 	e := &p.entries[rev-p.first]
 	return Write{Rev: rev, Time: time.Unix(0, e.time).UTC(), How: e.how, Member: e.member, User: p.names[e.user], Address: p.names[e.address]}, true

@@ -39,6 +39,7 @@ type Applier struct {
 	Journal  *journal.Journal
 	Recorder *Recorder // may be nil
 
+	authors *authorKeeper     // may be nil
 	rev     int64             // last revision recorded in the journal
 	initial bool              // the machine holds the cluster's initial state
 	conf    *raftpb.ConfState // configuration as of the last applied entry
@@ -89,6 +90,7 @@ func (a *Applier) publishChanges(done *ApplyDone) {
 		}
 	}
 	a.Hub.Notify(view.KV.Rev(), events)
+	a.authors.advance(view.KV.Rev())
 }
 
 // applyEntry applies one entry and adds its effects to done. The observer may be nil.
@@ -209,6 +211,9 @@ func (a *Applier) restore(s *raftpb.Snapshot) error {
 	view := m.Publish()
 	a.Publish(view)
 	a.resumeJournal(view)
+	if a.Journal != nil {
+		a.Journal.NoteMissed(view.KV.Rev())
+	}
 	if a.Recorder != nil {
 		a.Recorder.Log.SkipTo(view.Index, view.MaxTime)
 	}

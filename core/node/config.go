@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/node/join"
 	"github.com/musterhq/muster/core/overload"
@@ -156,6 +157,9 @@ type Config struct {
 	// Journal, if not nil, records who created each revision and when, and the periods in which
 	// members were unresponsive.
 	Journal *journal.Journal
+	// SkipAuthor, if set, selects keys whose last author the journal need not keep. It is called
+	// concurrently with the member's other work.
+	SkipAuthor func(at *mvcc.Moment, key []byte) bool
 	// Recorder, if not nil, keeps the member's history. The member opens and closes its Log.
 	Recorder *Recorder
 	// Answer handles requests that other members send with Node.Query. If it is nil, such requests

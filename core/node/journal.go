@@ -18,6 +18,10 @@ func (a *Applier) resumeJournal(v *machine.View) {
 	if a.Journal != nil && !a.initial {
 		a.Journal.SkipTo(a.rev, v.MaxTime)
 	}
+
+	// After a jump, or without a saved table, the next write may recycle a page that no pass has seen.
+	a.authors.advance(a.rev)
+	a.authors.wait()
 }
 
 // recordRevision records in the journal the command that created rev, or the cluster's first

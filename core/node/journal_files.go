@@ -1,8 +1,10 @@
 package node
 
 import (
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"path/filepath"
 	"slices"
@@ -18,11 +20,14 @@ import (
 	"github.com/musterhq/muster/internal/files/vfs"
 )
 
-const journalSuffix = ".journal"
+const (
+	journalSuffix = ".journal"
+	authorsSuffix = ".authors"
+)
 
-// journalFiles saves the journal beside each checkpoint. A file ends at its checkpoint's revision
-// and is loaded only with that checkpoint, so replaying the log adds exactly the rest. No failure
-// stops the member.
+// journalFiles saves the journal and its table of authors beside each checkpoint. A file ends at its
+// checkpoint's revision and is loaded only with that checkpoint, so replaying the log adds exactly
+// the rest. No failure stops the member.
 //
 // The files are in the directory of the checkpoints. All releases ignore unknown files there, and
 // empty that directory in a restore or a recovery.
@@ -32,15 +37,17 @@ type journalFiles struct {
 	fs      vfs.FS
 	dir     string
 	log     *slog.Logger
-	writing sync.Mutex
+
+	writing sync.Mutex    // guards the files and newest
+	newest  journal.State // of the newest checkpoint that has files
 }
 
 func newJournalFiles(cfg *Config, ckpts *checkpoint.Dir) *journalFiles {
 	return &journalFiles{journal: cfg.Journal, ckpts: ckpts, fs: cfg.FS, dir: filepath.Join(cfg.Dir, datadir.Checkpoints), log: cfg.Logger}
 }
 
-func (f *journalFiles) path(index uint64) string {
-	return filepath.Join(f.dir, fmt.Sprintf("%016x%s", index, journalSuffix))
+func (f *journalFiles) path(index uint64, suffix string) string {
+	return filepath.Join(f.dir, fmt.Sprintf("%016x%s", index, suffix))
 }
 
 // skips reports whether v needs no file. An initial state has no writes that lead up to it.
@@ -52,30 +59,64 @@ func journalState(v *machine.View) journal.State {
 	return journal.State{History: v.History, Index: v.Index, Term: v.Term, Rev: v.KV.Rev(), MaxTime: v.MaxTime, Hash: v.Hash}
 }
 
-// load fills the journal from the file of the checkpoint v.
+// load fills the journal from the files of the checkpoint v.
 func (f *journalFiles) load(v *machine.View) {
 	if f.skips(v) {
 		return
 	}
-	data, err := datadir.ReadFile(f.fs, f.path(v.Index))
-	if err == nil {
-		err = f.journal.Load(data, journalState(v))
+	f.newest = journalState(v)
+
+	path := f.path(v.Index, authorsSuffix)
+	if err := f.read(path, f.journal.LoadAuthors); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		f.log.Warn("cannot load the authors of keys, so this member asks the others; no data is affected",
+			"file", path, "error", err)
 	}
-	if err != nil {
+	path = f.path(v.Index, journalSuffix)
+	if err := f.read(path, f.journal.Load); err != nil {
 		f.log.Warn("cannot load the journal, so this member does not know who made earlier changes, or when; no data is affected, and no action is needed",
-			"file", f.path(v.Index), "revision", v.KV.Rev(), "error", err)
+			"file", path, "revision", v.KV.Rev(), "error", err)
 	}
 }
 
-// save writes the file for the checkpoint v. It may run while later entries are applied.
+// read passes a file to load. If that fails, the member must fetch the authors from the others.
+func (f *journalFiles) read(path string, load func([]byte, journal.State) error) error {
+	data, err := datadir.ReadFile(f.fs, path)
+	if err == nil {
+		err = load(data, f.newest)
+	}
+	if err != nil {
+		f.journal.NoteMissed(f.newest.Rev)
+	}
+	return err
+}
+
+// save writes the files for the checkpoint v. It may run while later entries are applied.
 func (f *journalFiles) save(v *machine.View) {
 	if f.skips(v) {
 		return
 	}
 	f.writing.Lock()
 	defer f.writing.Unlock()
-	write := func(w io.Writer) error { return f.journal.Save(w, journalState(v)) }
-	if err := atomicfile.Write(f.path(v.Index), atomicfile.Options{FS: f.fs}, write); err != nil {
+	at := journalState(v)
+	if at.Index >= f.newest.Index {
+		f.newest = at
+	}
+	f.write(at, journalSuffix, f.journal.Save)
+	f.write(at, authorsSuffix, f.journal.SaveAuthors)
+}
+
+// saveAuthorsAgain rewrites the table of authors of the newest checkpoint.
+func (f *journalFiles) saveAuthorsAgain() {
+	f.writing.Lock()
+	defer f.writing.Unlock()
+	if f.newest.Index != 0 {
+		f.write(f.newest, authorsSuffix, f.journal.SaveAuthors)
+	}
+}
+
+func (f *journalFiles) write(at journal.State, suffix string, save func(io.Writer, journal.State) error) {
+	write := func(w io.Writer) error { return save(w, at) }
+	if err := atomicfile.Write(f.path(at.Index, suffix), atomicfile.Options{FS: f.fs}, write); err != nil {
 		f.log.Warn("cannot save the journal, so after a restart this member may not know who made earlier changes, or when", "error", err)
 	}
 }
@@ -89,8 +130,9 @@ func (f *journalFiles) prune(index uint64) {
 	kept := f.ckpts.List()
 	names, _ := f.fs.ReadDir(f.dir) // after an error, the next call tries again
 	for _, name := range names {
-		digits, isJournal := strings.CutSuffix(name, journalSuffix)
-		i, err := strconv.ParseUint(digits, 16, 64)
+		suffix := filepath.Ext(name)
+		isJournal := suffix == journalSuffix || suffix == authorsSuffix
+		i, err := strconv.ParseUint(strings.TrimSuffix(name, suffix), 16, 64)
 		if isJournal && err == nil && i <= index && !slices.ContainsFunc(kept, func(c checkpoint.Info) bool { return c.Index == i }) {
 			_ = f.fs.Remove(filepath.Join(f.dir, name))
 		}

@@ -101,6 +101,8 @@ type Config struct {
 	HistoryKeys     []string
 	DescribeKey     func(*history.Event, mvcc.Event, *machine.Machine) bool
 	DescribeChanges func(machine.Encoded, []mvcc.Event, *machine.Machine) []history.Event
+	// SkipAuthor is [node.Config.SkipAuthor].
+	SkipAuthor func(at *mvcc.Moment, key []byte) bool
 
 	// QuotaBackendBytes, MaxTxnOps, MaxRequestBytes and MaxLearners are cluster-wide: the leader's
 	// values apply to all members. 0 keeps the cluster's current value. A new cluster starts with

@@ -52,7 +52,7 @@ func (in *Insight) attach(s *Server, nc *node.Config, instruments *ops.Instrumen
 	in.server, in.syncs = s, instruments.WALFsync
 	in.History = history.New(cmp.Or(s.cfg.HistoryRetention, history.DefaultRetention), s.log)
 	in.Journal.OnAttribute = in.History.Attribute
-	nc.Journal = &in.Journal
+	nc.Journal, nc.SkipAuthor = &in.Journal, s.cfg.SkipAuthor
 	nc.Recorder = &node.Recorder{
 		Log: in.History, Prefixes: s.cfg.HistoryKeys,
 		DescribeKey: s.cfg.DescribeKey, DescribeChanges: s.cfg.DescribeChanges,

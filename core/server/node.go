@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/api/v3rpc"
 	"github.com/musterhq/muster/core/issuer/keyring"
+	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
@@ -51,6 +52,8 @@ type Node interface {
 	LateRenewals(ctx context.Context, ids []int64) (map[int64]lease.Renewal, error)
 	// Query asks another member for state that is local to that member; see Insight.AnswerWith.
 	Query(ctx context.Context, member uint64, question []byte) ([]byte, error)
+	// FetchAuthors is [node.Node.FetchAuthors].
+	FetchAuthors(ctx context.Context, fetch func(context.Context, []int64) ([]journal.Write, error)) error
 	// Done returns a channel that is closed when the member stops. Err returns why it stopped, or
 	// nil if Close stopped it.
 	Done() <-chan struct{}

@@ -11,6 +11,7 @@ import (
 // ctl top` use.
 func mountInspect(cfg *server.Config, index *lazyCatalog) {
 	recordRegistry(cfg)
+	cfg.SkipAuthor = inspect.IsRoutineRecord
 	metrics := cfg.Registry
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
 		return inspect.Serve(ctx, local, inspect.Config{DNS: index.dns.Load, Registry: index, Metrics: metrics})

@@ -7,7 +7,7 @@ const (
 	Lock        = "lock"        // held by the running process
 	Starts      = "starts"      // start counter, which keeps IDs unique across restarts
 	Log         = "log"         // written by core/wal
-	Checkpoints = "checkpoints" // written by core/checkpoint; also holds the saved journals
+	Checkpoints = "checkpoints" // written by core/checkpoint; also holds the saved journals and authors
 	Keyring     = "pki"         // written by core/issuer/keyring
 	OldKeyring  = "pki.old-"    // followed by a time: a keyring that a new enrollment replaced
 	History     = "history"     // written by core/history

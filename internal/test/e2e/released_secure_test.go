@@ -47,7 +47,7 @@ var secureSamples = []string{
 	"m1/lock", "h4/agent/lease.json.checks", "refused/namesake",
 	"recovering/restoring", "recovering/before-recovery.db", "recovering/force-new-cluster",
 	"pod/data/old-cluster",
-	"m1/history/state", "m1/history/access-*.v1.jsonl",
+	"m1/history/state", "m1/history/access-*.v1.jsonl", "m1/checkpoints/*.authors",
 	"h5/agent/foreign-dns", "h5/agent/consul-copies.json", "h5/agent/consul-maintenance.json",
 	"pair/p1/lock", "pair/reverted/outdated", "pair/refused/namesake",
 	"pod/admin/profile.json", "pod/data.replaced-*/log/*.wal",

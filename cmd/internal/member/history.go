@@ -18,13 +18,13 @@ import (
 )
 
 // recordRegistry makes the history record drains, policies, deregistrations, the starts and stops
-// of agents, and the pauses of queues.
+// of agents, the pauses of queues, and the rollouts of settings.
 func recordRegistry(cfg *server.Config) {
 	own := []string{keyspace.Overrides, keyspace.NodeOverrides, keyspace.Services, keyspace.Hosts}
 	cfg.HistoryKeys, cfg.DescribeKey = slices.Concat(cfg.HistoryKeys, own), describeRegistryKey
 	removals, pauses := new(removalRecorder), new(pauseRecorder)
 	cfg.DescribeChanges = func(c machine.Encoded, changes []mvcc.Event, m *machine.Machine) []history.Event {
-		return append(removals.describe(c, changes, m), pauses.describe(c, changes)...)
+		return slices.Concat(removals.describe(c, changes, m), pauses.describe(c, changes), describeRollouts(changes))
 	}
 }
 

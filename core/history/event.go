@@ -12,6 +12,9 @@
 // with the same ID and time replaces an earlier one. The file "state" holds the position in the raft log
 // up to which commands are recorded, and the known gaps.
 //
+// A member that joins later copies a peer's files (copy.go). A copy is named
+// KIND-TIME-TIME.v1.jsonl after the period that it covers, and is never appended to.
+//
 // # Failures
 //
 // Recording never blocks and never fails. Events wait in a bounded queue while they cannot be written,

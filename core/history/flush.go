@@ -53,6 +53,10 @@ func (l *Log) SkipTo(index uint64, at int64) {
 	if last := s.Last; last.Index != 0 && last.Index < index && last.Time < at {
 		s.addGap(Gap{Cause: Skipped, From: time.Unix(0, last.Time), To: time.Unix(0, at)})
 	}
+	// A joining member started at the index 0, and lacks the commands until its first checkpoint.
+	if i := slices.IndexFunc(s.Gaps, isBeginning); i >= 0 && s.Last == (Position{Offset: math.MaxInt32}) {
+		s.Gaps[i].To = later(s.Gaps[i].To, time.Unix(0, at))
+	}
 	l.passLocked(index, at)
 }
 

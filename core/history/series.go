@@ -37,15 +37,22 @@ type series struct {
 type file struct {
 	path         string
 	began, ended time.Time
+	copied       bool // from a peer
 }
 
 func (s series) fileAt(began time.Time) file {
 	name := string(s.kind) + "-" + began.UTC().Format(nameLayout) + nameSuffix
-	return file{filepath.Join(s.dir, name), began, began.Add(fileSpan)}
+	return file{filepath.Join(s.dir, name), began, began.Add(fileSpan), false}
 }
 
-// files returns the files from old to new.
+func (s series) copyAt(began, ended time.Time) file {
+	name := string(s.kind) + "-" + began.UTC().Format(nameLayout) + "-" + ended.UTC().Format(nameLayout) + nameSuffix
+	return file{filepath.Join(s.dir, name), began, ended, true}
+}
+
+// files returns the files from old to new. The copies come first.
 func (s series) files() (files []file, _ error) {
+	var copies []file
 	names, err := s.fs.ReadDir(s.dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -53,8 +60,15 @@ func (s series) files() (files []file, _ error) {
 	slices.Sort(names)
 	for _, name := range names {
 		stamp, isOwn := strings.CutPrefix(name, string(s.kind)+"-")
-		began, err := time.Parse(nameLayout, strings.TrimSuffix(stamp, nameSuffix))
+		first, last, isCopy := strings.Cut(strings.TrimSuffix(stamp, nameSuffix), "-")
+		began, err := time.Parse(nameLayout, first)
 		if !isOwn || err != nil {
+			continue
+		}
+		if isCopy {
+			if ended, err := time.Parse(nameLayout, last); err == nil {
+				copies = append(copies, s.copyAt(began, ended))
+			}
 			continue
 		}
 		if n := len(files); n > 0 && began.Before(files[n-1].ended) {
@@ -62,7 +76,8 @@ func (s series) files() (files []file, _ error) {
 		}
 		files = append(files, s.fileAt(began))
 	}
-	return files, err
+	slices.SortStableFunc(copies, func(a, b file) int { return a.ended.Compare(b.ended) })
+	return append(copies, files...), err
 }
 
 // append writes events durably.
@@ -102,7 +117,7 @@ func (s series) current() (string, error) {
 	}
 	now := time.Now()
 	for _, f := range slices.Backward(files) { // a wrong clock may have left files from the future
-		if !f.began.After(now) && now.Before(f.ended) && s.size(f) < fileSize {
+		if !f.copied && !f.began.After(now) && now.Before(f.ended) && s.size(f) < fileSize {
 			return f.path, nil
 		}
 	}

@@ -51,6 +51,28 @@ func (s *state) addGap(g Gap) {
 	s.Gaps = append(s.Gaps, g)
 }
 
+// inheritGaps replaces the gap at the beginning with those that a peer has before that time.
+func (s *state) inheritGaps(gaps []Gap, began time.Time) {
+	own := slices.DeleteFunc(s.Gaps, isBeginning)
+	s.Gaps, s.changed = nil, true
+	for _, g := range gaps {
+		if g.From.Before(began) {
+			g.To = earlier(g.To, began)
+			s.addGap(g)
+		}
+	}
+	for _, g := range own {
+		s.addGap(g)
+	}
+}
+
+func earlier(a, b time.Time) time.Time {
+	if b.Before(a) {
+		return b
+	}
+	return a
+}
+
 func later(a, b time.Time) time.Time {
 	if b.After(a) {
 		return b

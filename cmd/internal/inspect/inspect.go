@@ -144,6 +144,7 @@ func Serve(ctx context.Context, local server.InProcess, cfg Config) error {
 	defer recorders.Wait()
 	recorders.Go(func() { a.recordIncidents(ctx) })
 	recorders.Go(func() { a.shareEvents(ctx) })
+	recorders.Go(func() { a.copyFromPeers(ctx) })
 	a.takeSamples(ctx)
 	return nil
 }

@@ -33,6 +33,8 @@ type peerQuery struct {
 
 	History *history.Query  `json:"history,omitempty"` // asks the member to fill in reply.History
 	Events  []history.Event `json:"events,omitempty"`  // for the member to record
+	Index   bool            `json:"index,omitempty"`   // asks the member to fill in reply.Index
+	Chunk   *history.Chunk  `json:"chunk,omitempty"`   // asks the member to fill in reply.Chunk
 }
 
 type reply struct {
@@ -45,6 +47,10 @@ type reply struct {
 	Reach    time.Time         `json:"reach,omitzero"`
 	Clock    time.Time         `json:"clock,omitzero"`
 	History  *history.Part     `json:"history,omitempty"`
+	Index    *history.Index    `json:"index,omitempty"`
+	Chunk    *[]byte           `json:"chunk,omitempty"`
+	// MissedWrites is set while the member has yet to fetch authors from the others.
+	MissedWrites bool `json:"missed_writes,omitempty"`
 	// QuorumFor is how long the member has had a quorum without a break. It accompanies Health.
 	QuorumFor time.Duration `json:"quorum_for,omitempty"`
 	// SlashLocks is set in every reply, except by release 0.9.0; see [OlderPeers].
@@ -94,6 +100,7 @@ func (a *API) localReply(q peerQuery) (r reply) {
 	if q.History != nil {
 		r.History = new(a.member.History.Read(*q.History, a.incidents.observed()))
 	}
+	a.addCopyReply(&r, q)
 	a.member.History.Add(q.Events...)
 	return r
 }
@@ -166,12 +173,17 @@ func (a *API) readJournals(ctx context.Context, r *reader, revs []int64) *explai
 	replies, m.Missing = a.queryAll(ctx, m.Members, peerQuery{Revs: revs[max(0, len(revs)-maxRevs):]})
 	for _, reply := range replies {
 		m.Absences = append(m.Absences, reply.Absences...)
-		for _, w := range reply.Writes {
-			if m.Writes[w.Rev].Address == "" {
-				m.Writes[w.Rev] = w
-			}
-		}
+		mergeWrites(m.Writes, reply.Writes)
 	}
 	slices.SortFunc(m.Absences, func(a, b journal.Absence) int { return a.From.Compare(b.From) })
 	return m
+}
+
+// mergeWrites adds one member's writes, and prefers those that have the client's address.
+func mergeWrites(into map[int64]journal.Write, writes []journal.Write) {
+	for _, w := range writes {
+		if into[w.Rev].Address == "" {
+			into[w.Rev] = w
+		}
+	}
 }

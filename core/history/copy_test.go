@@ -64,7 +64,8 @@ func TestCopiesAreCopiedOnAndExpire(t *testing.T) {
 			must.Do(t, next.Copy(must.Get(l.Index()), l.ReadChunk))
 			l = next
 		}
-		if expect(t, everything(), "c b a began", l); !l.Began().Equal(began) {
+		expect(t, everything(), "c b a began", l)
+		if !l.Began().Equal(began) {
 			t.Errorf("the history begins at %v, want %v", l.Began(), began)
 		}
 		recent := everything()

@@ -86,10 +86,12 @@ func (s authoredKeys) Live(first, last int64) iter.Seq2[int64, []byte] {
 	return func(yield func(int64, []byte) bool) {
 		var found int64
 		for r := range s.Written(first, last) {
-			if rev := r.ModRevision(); rev != found && s.isWanted(r) {
-				if found = rev; !yield(rev, r.Key()) {
-					return
-				}
+			if r.ModRevision() == found || !s.isWanted(r) {
+				continue
+			}
+			found = r.ModRevision()
+			if !yield(found, r.Key()) {
+				return
 			}
 		}
 	}

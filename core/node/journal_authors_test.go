@@ -160,7 +160,7 @@ func benchmarkPuts(b *testing.B, keys int, keep bool) {
 	}
 
 	var passes time.Duration
-	var entry []byte
+	entry := machine.AppendEntryHeader(nil)
 	for i := 1; b.Loop(); i++ {
 		key := fmt.Appendf(nil, "jobs/%x", uint32(i%keys)*0x9E3779B9)
 		body := append([]byte{0x0a, byte(len(key))}, key...) // a PutRequest
@@ -173,7 +173,7 @@ func benchmarkPuts(b *testing.B, keys int, keep bool) {
 		if _, _, err := a.Run(&replica.ApplyTask{Entries: []*raftpb.Entry{e}}); err != nil {
 			b.Fatal(err)
 		}
-		entry = entry[:0]
+		entry = machine.AppendEntryHeader(entry[:0])
 		if keep && a.authors.due == view.KV.Rev()+journal.RetainEvery {
 			b.StopTimer()
 			began := time.Now()

@@ -65,8 +65,8 @@ func TestMovedMemberKeepsTheHistoryAndTheAuthors(t *testing.T) {
 
 func TestOnlyRecordsOfTheRegistryAndRecipesAreRoutine(t *testing.T) {
 	const id = "7f-0000000000000-000000000000"
-	routine := strings.Fields(keyspace.Services + "default/web " + keyspace.Hosts + "h1 q/items/" + id + " q/dead/" + id +
-		" q/held/work/1/+" + id + " t/tail t/fence t/log/0001-a t/cursors/billing")
+	routine := strings.Fields(keyspace.Services + "default/web " + keyspace.Hosts + "h1 q/items/" + id +
+		" q/dead/" + id + " q/held/work/1/+" + id + " t/tail t/fence t/log/0001-a t/cursors/billing")
 	others := strings.Fields("app/log/level app/tail app/fence app/cursors/size app/items/1 app/" + id + " t/owner " +
 		configrecord.OfferKey("app"))
 

@@ -54,8 +54,12 @@ func (j *Journal) Retain(s Store, limit int, fetched []Write) {
 		return findWrite(fetched, rev)
 	}
 
-	var claims []claim
-	for _, r := range j.knownRanges(fetched) {
+	ranges, most := j.knownRanges(fetched), int64(0)
+	for _, r := range ranges {
+		most += r.last - r.first + 1
+	}
+	claims := make([]claim, 0, most) // growing it would leave several times as much garbage
+	for _, r := range ranges {
 		for rev, key := range s.Live(r.first, r.last) {
 			if w, ok := lookup(rev); ok {
 				claims = append(claims, newClaim(key, &w))

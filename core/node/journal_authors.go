@@ -14,7 +14,7 @@ import (
 
 // authorMemory returns the size limit for the table of authors in a member with the given memory.
 func authorMemory(memory int64) int {
-	const share, least, most = 128, 2 << 20, 8 << 20
+	const share, least, most = 128, 2 << 20, 4 << 20
 	if memory == 0 {
 		return most
 	}
@@ -65,44 +65,38 @@ func (k *authorKeeper) wait() {
 func (k *authorKeeper) pass(fetched []journal.Write) {
 	k.passing.Lock()
 	defer k.passing.Unlock()
-	k.journal.Retain(k.store(), k.limit, fetched)
+	v := k.view().KV
+	k.journal.Retain(k.store(v, max(k.journal.Retained(), v.Rev()-journal.Capacity)), k.limit, fetched)
 }
 
-func (k *authorKeeper) store() authoredKeys { return newAuthoredKeys(k.view().KV, k.skip) }
+// store returns the keys of v, prepared for a search of all revisions from recent on.
+func (k *authorKeeper) store(v *mvcc.View, recent int64) authoredKeys {
+	now, _ := v.At(0) // the current revision always exists
+	return authoredKeys{now, v.Survivors(recent), k.skip}
+}
 
 // authoredKeys implements [journal.Store].
 type authoredKeys struct {
-	*mvcc.View
-	now  *mvcc.Moment
-	skip func(*mvcc.Moment, []byte) bool
+	now       *mvcc.Moment
+	survivors *mvcc.Survivors
+	skip      func(*mvcc.Moment, []byte) bool
 }
 
-func newAuthoredKeys(v *mvcc.View, skip func(*mvcc.Moment, []byte) bool) authoredKeys {
-	now, _ := v.At(0) // the current revision always exists
-	return authoredKeys{v, now, skip}
-}
+func (s authoredKeys) Rev() int64 { return s.now.Rev() }
 
 func (s authoredKeys) Live(first, last int64) iter.Seq2[int64, []byte] {
 	return func(yield func(int64, []byte) bool) {
 		var found int64
-		for r := range s.Written(first, last) {
-			if r.ModRevision() == found || !s.isWanted(r) {
+		for rev, r := range s.survivors.Between(first, last) {
+			if rev == found || r.Lease() != 0 || (s.skip != nil && s.skip(s.now, r.Key())) {
 				continue
 			}
-			found = r.ModRevision()
-			if !yield(found, r.Key()) {
+			found = rev
+			if !yield(rev, r.Key()) {
 				return
 			}
 		}
 	}
-}
-
-func (s authoredKeys) isWanted(r mvcc.Record) bool {
-	if r.Lease() != 0 {
-		return false
-	}
-	current, ok := s.Get(r.Key())
-	return ok && current.ModRevision() == r.ModRevision() && (s.skip == nil || !s.skip(s.now, r.Key()))
 }
 
 // fetchBatch is the number of revisions in one request for other members' writes.
@@ -140,7 +134,8 @@ func (n *Node) FetchAuthors(ctx context.Context, fetch func(context.Context, []i
 
 // unknownRevisions returns the first batch of live keys' revisions that the journal lacks.
 func (k *authorKeeper) unknownRevisions(first, last int64) (revs []int64) {
-	for rev := range k.store().Live(first, last) {
+	v := k.view().KV
+	for rev := range k.store(v, v.Rev()).Live(first, last) {
 		if _, known := k.journal.Lookup(rev); known {
 			continue
 		}

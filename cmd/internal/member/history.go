@@ -46,13 +46,19 @@ func describeRegistryKey(e *history.Event, change mvcc.Event, m *machine.Machine
 		e.Hosts, e.Services = []string{ref.ID}, host.Services
 		describeOverride(e, "node", ref.ID, change)
 	case kind == registry.KindOverride:
-		e.Services = []string{service}
+		e.Services, e.Hosts = []string{service}, history.Union([]string{nodeOf(ref, m.Value(ref.InstanceKey()))})
 		describeOverride(e, "service", service+"/"+ref.ID, change)
 	case kind == registry.KindService:
 		e.Services = []string{service}
 		describePolicy(e, ref, change)
 	}
 	return true
+}
+
+// nodeOf returns the host of a stored instance, or "" if the value is missing or invalid.
+func nodeOf(ref registry.Ref, value []byte) string {
+	in, _ := registry.DecodeInstance(ref, value)
+	return in.Node
 }
 
 func isAgentDrain(change mvcc.Event) bool {

@@ -82,9 +82,10 @@ func (r *removalRecorder) describeService(
 	}
 
 	if stored := c.written[ref.NoteKey()]; stored != nil {
+		e.Hosts = c.hostsOf(refs)
 		var note registry.Note
 		_ = json.Unmarshal(stored, &note) // an invalid note has no reason
-		e.Views = []history.View{{Keys: []string{instances}, Detail: e.Detail}}
+		e.Views = []history.View{{Keys: []string{instances}, Detail: e.Detail, Hosts: e.Hosts}}
 		e.Key, e.Detail = []byte(ref.NoteKey()), e.Detail+quoteReason(note.Reason)
 		return e, true
 	}
@@ -100,6 +101,7 @@ func (r *removalRecorder) describeService(
 	if n == limit {
 		e.Detail += "; repetitions in this hour are not listed"
 	}
+	e.Hosts = c.hostsOf(refs)
 	return e, n <= limit
 }
 
@@ -126,6 +128,8 @@ type removalCommand struct {
 	machine.Command
 	deleted []mvcc.Record
 	written map[string][]byte
+	// previous holds the last values of the deleted records.
+	previous map[string][]byte
 	// byOwner is set if the command ends a lease, or only deletes what a lease holds. An eviction
 	// also names the lease, but leaves a marker for the owner.
 	byOwner bool
@@ -134,10 +138,10 @@ type removalCommand struct {
 }
 
 func newRemovalCommand(command machine.Command, changes []mvcc.Event) *removalCommand {
-	c := &removalCommand{Command: command, written: map[string][]byte{}}
+	c := &removalCommand{Command: command, written: map[string][]byte{}, previous: map[string][]byte{}}
 	for _, change := range changes {
 		if isRemoval(change) {
-			c.deleted = append(c.deleted, change.KV)
+			c.deleted, c.previous[string(change.KV.Key())] = append(c.deleted, change.KV), change.Prev.Value()
 		} else if !change.Delete {
 			c.written[string(change.KV.Key())] = change.KV.Value()
 		}
@@ -170,6 +174,15 @@ func (c *removalCommand) removedInstances() (groups [][]registry.Ref) {
 		}
 	}
 	return groups
+}
+
+// hostsOf returns the hosts on which removed instances ran.
+func (c *removalCommand) hostsOf(refs []registry.Ref) []string {
+	nodes := make([]string, len(refs))
+	for i, ref := range refs {
+		nodes[i] = nodeOf(ref, c.previous[ref.InstanceKey()])
+	}
+	return history.Union(nodes)
 }
 
 func (c *removalCommand) parseInstance(tombstone mvcc.Record) (registry.Ref, bool) {

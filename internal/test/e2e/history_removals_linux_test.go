@@ -53,3 +53,25 @@ func TestHistoryNamesWhoDeregistered(t *testing.T) {
 		t.Errorf("the team got:\n%s", team)
 	}
 }
+
+func TestAHostsHistoryIncludesChangesOfItsInstances(t *testing.T) {
+	t.Parallel()
+	m := startCluster(t, 1).Members[0]
+	ctl := func(args string) string {
+		cmd := exec.Command(muster, strings.Fields("ctl --endpoints="+m.Client+" "+args)...)
+		return string(must[[]byte](t)(cmd.Output()))
+	}
+	for _, node := range []string{"h1", "h2"} {
+		registration := `{"node": "` + node + `", "endpoints": [{"addr": "127.0.0.1", "port": 80}], "ttl": 600}`
+		api("http://"+m.Client).register(t, "pay/instances/on-"+node, registration)
+		ctl("service drain pay/on-" + node + " --for=1h")
+		ctl("service resume pay/on-" + node)
+		ctl("service deregister pay/on-" + node)
+	}
+
+	got := ctl("history --kind=change --host=h1 -w json")
+	expectOnce(t, got, `\|service drain pay/on-h1`, `\|service resume pay/on-h1`, `\|service deregister pay/on-h1`)
+	if strings.Contains(got, "on-h2") {
+		t.Errorf("the history of h1 has another host's instance:\n%s", got)
+	}
+}

@@ -120,6 +120,9 @@ func (s *nodeBuilder) summarizePresent(now *hosts.Source) {
 		s.addFinding(nil, "node.is_revoked", "node", s.name, "time", h.Revoked)
 	}
 	switch {
+	case h.Silent && h.Record != nil:
+		s.addFinding(nil, "node.is_silent", "node", s.name)
+		s.summarizeAgent(h.Record)
 	case found && h.Record != nil:
 		s.summarizeRecord(h.Record, h.State)
 	case len(h.Instances) > 0:

@@ -30,8 +30,19 @@ type keyEntry struct {
 	Folder bool   `json:"folder,omitempty"`
 	Count  int64  `json:"count,omitempty"`
 	versionInfo
-	ModRev  int64  `json:"mod_rev,omitempty"`
-	Preview []byte `json:"preview,omitempty"`
+	ModRev  int64     `json:"mod_rev,omitempty"`
+	Time    time.Time `json:"time,omitzero"`
+	Preview []byte    `json:"preview,omitempty"`
+}
+
+// listedKey describes a key in a list. The time comes only from this member's journal, so that an
+// unreachable member does not delay each page.
+func (a *API) listedKey(rec mvcc.Record) keyEntry {
+	e := keyEntry{Key: rec.Key(), versionInfo: describe(rec), ModRev: rec.ModRevision(), Preview: preview(rec)}
+	if w, ok := a.member.Journal.Lookup(e.ModRev); ok {
+		e.Time = w.Time
+	}
+	return e
 }
 
 // versionInfo describes one version of a key.
@@ -92,7 +103,7 @@ func (a *API) keys(ctx context.Context, q *query) (any, error) {
 				from, jump = interval.Prefix(sub).End()
 				break
 			}
-			list.Entries = append(list.Entries, keyEntry{Key: key, versionInfo: describe(rec), ModRev: rec.ModRevision(), Preview: preview(rec)})
+			list.Entries = append(list.Entries, a.listedKey(rec))
 		}
 	}
 	if len(search) > 0 || q.Get("from") != "" || list.Next != nil {

@@ -49,12 +49,12 @@ func shortReason(reason string) string {
 
 func (r serviceResult) aligned() columns.Table {
 	t := columns.Table{
-		Headings: []string{"ID", "original ID", "status", "node", "endpoints", "reason"},
+		Headings: []string{"ID", "original ID", "status", "version", "node", "endpoints", "reason"},
 		Kinds:    kinds{"status": columns.Status, "endpoints": columns.Wrapped, "reason": columns.Prose},
 	}
 	for _, l := range r.Instances {
 		t.Rows = append(t.Rows, []string{
-			l.ID, l.originalID(), l.Status, l.Node, strings.Join(l.Endpoints, " "), shortReason(l.Reason),
+			l.ID, l.originalID(), l.Status, l.version(), l.Node, strings.Join(l.Endpoints, " "), shortReason(l.Reason),
 		})
 	}
 	return t

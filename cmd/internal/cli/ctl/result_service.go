@@ -229,12 +229,15 @@ func (r serviceResult) emptyNote() string {
 	return "The service has no instances. Register one with 'muster agent --service NAME:PORT'."
 }
 
-func (r serviceResult) simple(t *text) { t.list(r) }
+func (r serviceResult) simple(t *text) { t.list(plainInstances(r.Instances)) }
 
 func (r serviceResult) fields(t *text) {
 	t.printf("\"Revision\" : %d\n\"Namespace\" : %q\n\"Name\" : %q\n", r.Revision, r.Namespace, r.Name)
 	for _, l := range r.Instances {
 		t.printf("\n\"ID\" : %q\n\"Status\" : %q\n\"Serving\" : %t\n\"Node\" : %q\n", l.ID, l.Status, l.Serving, l.Node)
+		if l.version() != "" {
+			t.printf("\"Version\" : %q\n", l.version())
+		}
 		printEach(t, "\"Endpoint\" : %q\n", l.Endpoints)
 		t.printf("\"Reason\" : %q\n", l.Reason)
 		t.idField("Lease", l.Lease)
@@ -242,14 +245,36 @@ func (r serviceResult) fields(t *text) {
 }
 
 func (r serviceResult) table() (header []string, rows [][]string) {
+	header, rows = plainInstances(r.Instances).table()
+	if slices.ContainsFunc(r.Instances, func(l instanceLine) bool { return l.version() != "" }) {
+		header = append(header, "version")
+		for i, l := range r.Instances {
+			rows[i] = append(rows[i], l.version())
+		}
+	}
+	return header, rows
+}
+
+// plainInstances are the plain lines of a service. They have no version, because scripts take the
+// rest of a line as the reason, which may contain commas.
+type plainInstances []instanceLine
+
+func (instances plainInstances) table() (header []string, rows [][]string) {
 	header = []string{"ID", "status", "node", "endpoints", "reason"}
-	if slices.ContainsFunc(r.Instances, func(l instanceLine) bool { return l.originalID() != "" }) {
+	if slices.ContainsFunc(instances, func(l instanceLine) bool { return l.originalID() != "" }) {
 		header = append(header, "original ID")
 	}
-	for _, l := range r.Instances {
+	for _, l := range instances {
 		rows = append(rows, []string{l.ID, l.Status, l.Node, strings.Join(l.Endpoints, " "), l.Reason, l.originalID()}[:len(header)])
 	}
 	return header, rows
+}
+
+func (l instanceLine) version() string {
+	if l.Record == nil {
+		return ""
+	}
+	return l.Record.Version
 }
 
 func (l instanceLine) originalID() string {

@@ -2,9 +2,12 @@ package ctl
 
 import (
 	"io"
+	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/golden"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 )
@@ -59,4 +62,18 @@ func TestServicesOfAStaleReplicaAreNotListedAsHealthy(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestServiceShowHasVersionsExceptInPlainLines(t *testing.T) {
+	r := serviceResult{Instances: []instanceLine{{ID: "a", Record: &registry.Instance{Version: "1.4.2"}}, {ID: "b"}}}
+	for _, format := range []string{"simple", "table", "fields", "json"} {
+		var out strings.Builder
+		err := newText(&out, false).print(format, r)
+		if err != nil || strings.Contains(out.String(), "1.4.2") == (format == "simple") {
+			t.Errorf("-w %s prints %q, %v", format, &out, err)
+		}
+	}
+	if table := r.aligned(); table.Rows[0][slices.Index(table.Headings, "version")] != "1.4.2" {
+		t.Errorf("the columns are %+v", table)
+	}
 }

@@ -47,7 +47,7 @@ func (s step) code() string {
 
 // listCommand matches a command that prints a list, unless its output goes to another command.
 var listCommand = regexp.MustCompile(
-	`^muster ctl ([a-z-]+ list|service show|role holders|queue dead|explain lock$|` +
+	`^muster ctl ([a-z-]+ list|service show|role holders|queue dead|explain lock$|ls\b|` +
 		`queue peek \S+ --all|history|host-group |config status|member releases)[^|>]*$`)
 
 var (

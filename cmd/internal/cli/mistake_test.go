@@ -48,6 +48,8 @@ func TestAMistakeLeadsToTheRightCommand(t *testing.T) {
 		"muster ctl node uncordon h1":    "try 'muster ctl node resume'",
 		"muster ctl sub t":               "try 'muster ctl topic subscribe'",
 		"muster ctl service list --json": "try -w json",
+		"muster ctl keys":                "try 'muster ctl ls'",
+		"muster ctl ls -R /app":          "try 'muster ctl get PREFIX --prefix --keys-only' for the keys at all levels",
 		"muster ctl get a -recurse":      "try " + keyPrefix,
 		"muster ctl queue frobnicate --all": "its commands are cancel, dead, expedite, list, pause, peek, put, " +
 			"replay, resume, stats, take",

@@ -14,9 +14,9 @@ func completionCommand(g *globals) *cobra.Command {
 		Use:   "completion bash|zsh|fish|powershell",
 		Short: "Print a shell completion script",
 		Long: `Print a script that makes a shell complete commands and flags. It also completes the names of
-services, hosts and keys, which it reads from the cluster with the profile or the flags on the
-command line. It never asks for a password, and offers nothing if the cluster does not answer within
-two seconds.`,
+services, hosts, keys and folders, which it reads from the cluster with the profile or the flags on
+the command line. It never asks for a password, and offers nothing if the cluster does not answer
+within two seconds.`,
 		Example: `  source <(muster ctl completion bash)
   muster ctl completion zsh > "${fpath[1]}/_muster"
   muster ctl completion fish | source`,

@@ -3,6 +3,7 @@ package ctl
 import (
 	"cmp"
 	"context"
+	"errors"
 	"io"
 	"slices"
 	"strings"
@@ -34,8 +35,11 @@ type lister func(ctx context.Context, l *listing, typed string) []string
 
 // listerFor returns the lister for a placeholder of a usage line, or nil.
 func listerFor(placeholder string) lister {
+	if placeholder == "SOURCE" || placeholder == "DESTINATION" { // make-mirror's <destination> is an address
+		return listKeyNames
+	}
 	switch strings.ToUpper(strings.Trim(placeholder, "<>[]")) {
-	case "KEY", "RANGE_END", "ENDKEY", "PREFIX":
+	case "KEY", "RANGE_END", "ENDKEY", "PREFIX", "FOLDER":
 		return listKeyNames
 	case "SERVICE", "SERVICE[/INSTANCE":
 		return listServiceNames
@@ -83,6 +87,9 @@ func (g *globals) completion(list lister) cobra.CompletionFunc {
 			ctx, cancel := context.WithTimeout(ctx, completionTimeout)
 			defer cancel()
 			if l.client, err = v.open(ctx); err == nil {
+				l.inspector, err = v.clientInspector()
+			}
+			if err == nil {
 				names = list(ctx, &l, typed)
 			}
 			return cmp.Or(err, ctx.Err())
@@ -104,6 +111,7 @@ func (g *globals) completion(list lister) cobra.CompletionFunc {
 // A listing reads names for one completion.
 type listing struct {
 	client    *sdk.Client
+	inspector *inspector
 	namespace string // the value of --namespace
 	found     int
 	partial   bool // a limit has cut the listing short
@@ -141,8 +149,21 @@ func (l *listing) children(ctx context.Context, dir, typed string) (names []stri
 	return names
 }
 
-func listKeyNames(ctx context.Context, l *listing, typed string) []string {
-	return l.children(ctx, "", typed)
+// listKeyNames lists one level of keys. It prefers the inspection route, which needs one request and
+// omits the keys that the user may not read, where etcd's API would refuse the whole range.
+func listKeyNames(ctx context.Context, l *listing, typed string) (names []string) {
+	first, cancel := context.WithTimeout(ctx, completionTimeout*3/4)
+	defer cancel()
+	page, err := l.inspector.level(first, typed, "", maxCompletions)
+	if f, ok := errors.AsType[*failure](err); ok && f.code == exitConnection {
+		return l.children(ctx, "", typed)
+	}
+
+	for _, e := range page.Entries {
+		names = append(names, string(e.Key))
+	}
+	l.partial = len(page.Next) > 0
+	return names
 }
 
 // listHostNames lists the hosts that have a record, an address or an override.

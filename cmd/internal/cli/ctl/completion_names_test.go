@@ -56,6 +56,11 @@ func TestNamesAreCompletedFromTheCluster(t *testing.T) {
 	check(map[string]string{
 		"get ":                               "/ app app/ :6",
 		"get app/":                           "app/a app/db/ app/many/ app/z :6",
+		"ls app/d":                           "app/db/ :6",
+		"edit app/db/h":                      "app/db/host :4",
+		"watch app/db/h":                     "app/db/host :4",
+		"explain key app/db/h":               "app/db/host :4",
+		"make-mirror ":                       ":0",
 		"del app/a app/db/p":                 "app/db/port :4",
 		"put app/a ":                         ":0",
 		"role grant-permission r read app/d": "app/db/ :6",

@@ -47,7 +47,7 @@ func (o *getFlags) register(f *pflag.FlagSet) {
 
 func getCommand(g *globals) *cobra.Command {
 	var o getFlags
-	var failMissing, stream bool
+	var failMissing, stream, raw bool
 	var at string
 	cmd := &cobra.Command{
 		Use:   "get KEY [RANGE_END]",
@@ -55,10 +55,16 @@ func getCommand(g *globals) *cobra.Command {
 		Long: `Read a key, or the keys from KEY up to but not including RANGE_END.
 
 Keys and values are written as raw bytes. On a terminal, control characters are escaped, as in \x1b.
-In an interactive shell, a missing key is reported on standard error, except with --print-value-only.`,
+In an interactive shell, a missing key is reported on standard error, except with --print-value-only.
+
+With --raw, get writes one key's value byte for byte, without a final newline, and fails if the key
+is missing.`,
 		Example: `  muster ctl get greeting
   muster ctl get worker/ --prefix --keys-only
   muster ctl get a c                                # a, ab, b, ..., not c
+
+  # get a file back as it was stored
+  muster ctl get tls/key.der --raw > key.der
 
   # count keys without reading them
   muster ctl get worker/ --prefix --count-only -w fields
@@ -75,6 +81,11 @@ In an interactive shell, a missing key is reported on standard error, except wit
 			req, err := o.request(args)
 			if err != nil {
 				return err
+			}
+			if raw {
+				if err := o.checkRaw(g, args); err != nil {
+					return err
+				}
 			}
 			if o.countOnly && g.format != "fields" {
 				return badArgs("--count-only is only for `--write-out=fields`")
@@ -109,6 +120,9 @@ In an interactive shell, a missing key is reported on standard error, except wit
 			} else if err != nil {
 				return err
 			}
+			if raw {
+				return o.writeRaw(v, req, resp)
+			}
 			found := len(resp.GetKvs()) > 0 || o.countOnly && resp.GetCount() > 0
 			if err := v.print(getResult{resp, o.valueOnly}); err != nil || found {
 				return err
@@ -130,13 +144,14 @@ In an interactive shell, a missing key is reported on standard error, except wit
 	}
 	o.register(cmd.Flags())
 	cmd.Flags().StringVar(&at, "at", "", "read the keys as they were at this `time` or revision: 14:05, 2026-03-01T14:05:00Z, 10m for ten minutes ago, or 1234")
+	cmd.Flags().BoolVar(&raw, "raw", false, "write only the value, byte for byte; fail if the key is missing")
 	cmd.Flags().BoolVar(&failMissing, "fail-missing", false, "exit with status 1 if no key is found")
 	cmd.Flags().BoolVar(&stream, "stream", false, "stream the response in chunks to save memory on the member; applies only to results in key order")
 	complete(cmd, "consistency", "l", "s")
 	complete(cmd, "order", "ASCEND", "DESCEND")
 	complete(cmd, "sort-by", "CREATE", "KEY", "MODIFY", "VALUE", "VERSION")
 	help.Group(cmd, "What to read", "prefix from-key at rev limit consistency")
-	help.Group(cmd, "Output", "keys-only print-value-only count-only sort-by order fail-missing stream")
+	help.Group(cmd, "Output", "raw keys-only print-value-only count-only sort-by order fail-missing stream")
 	help.Group(cmd, "Filters", "min-* max-*")
 	return cmd
 }

@@ -66,14 +66,27 @@ func (v *invocation) suggestPrefix(ctx context.Context, kv pb.KVClient, req *pb.
 // mayNotRead reports whether a member says that the connected user may not read all of r. It returns
 // false if the server does not say, like etcd.
 func (v *invocation) mayNotRead(ctx context.Context, r interval.Range) bool {
+	readable, restricted := v.readableKeys(ctx)
+	return restricted && !readable.Covers(r)
+}
+
+// clientInspector returns an inspector with the login of the open client, so that the user is asked
+// for a password only once.
+func (v *invocation) clientInspector() (*inspector, error) {
 	security, err := v.g.tlsConfig()
+	return &inspector{g: v.g, cfg: v.cfg, tls: security}, err
+}
+
+// readableKeys returns the keys that the connected user may read, if a member says that those are
+// not all.
+func (v *invocation) readableKeys(ctx context.Context) (keys interval.Set, restricted bool) {
+	in, err := v.clientInspector()
 	if err != nil {
-		return false
+		return keys, false
 	}
 	var me struct{ Readable []struct{ Key, End []byte } }
-	in := inspector{g: v.g, cfg: v.cfg, tls: security}
 	if err := in.get(ctx, "whoami", nil, &me); err != nil || me.Readable == nil {
-		return false
+		return keys, false
 	}
 
 	var readable []interval.Range
@@ -84,5 +97,5 @@ func (v *invocation) mayNotRead(ctx context.Context, r interval.Range) bool {
 			readable = append(readable, interval.Span(part.Key, part.End))
 		}
 	}
-	return !interval.Union(readable...).Covers(r)
+	return interval.Union(readable...), true
 }

@@ -25,6 +25,8 @@ type listPage struct {
 	Next   []byte
 }
 
+const staleListWarning = "Warning: the member has no quorum, so this list may be out of date\n"
+
 // readList returns all pages of a route as one. It includes only the names that begin with prefix.
 func (v *invocation) readList(ctx context.Context, route, prefix string) (listPage, error) {
 	all := listPage{Locks: []lockLine{}, Queues: []queueLine{}, Topics: []topicLine{}}
@@ -48,7 +50,7 @@ func (v *invocation) readList(ctx context.Context, route, prefix string) (listPa
 	}
 
 	if all.Stale {
-		v.notef("Warning: the member has no quorum, so this list may be out of date\n")
+		v.notef(staleListWarning)
 	}
 	return all, nil
 }

@@ -47,13 +47,17 @@ func bounds(r interval.Range) (key, end []byte) {
 	return []byte(r.Begin()), []byte{0}
 }
 
-// items yields the index items of a range.
-func (m *Moment) items(r interval.Range) iter.Seq[uint64] {
+// items yields the index items of a range, including all tombstones.
+func (m *Moment) items(r interval.Range) iter.Seq[uint64] { return m.itemsAt(0, r) }
+
+// itemsAt is like items, but may skip the keys that do not exist at rev. At the current revision, a
+// range therefore costs nothing for the keys that were deleted from it.
+func (m *Moment) itemsAt(rev int64, r interval.Range) iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
-		// The range that ends at "\x00" is empty, but scan would treat it as unbounded.
+		// The range that ends at "\x00" is empty, but scanAt would treat it as unbounded.
 		if end, ok := r.End(); !ok || end != "\x00" {
 			key, end := bounds(r)
-			m.v.scan(key, end, yield)
+			m.v.scanAt(rev, key, end, yield)
 		}
 	}
 }
@@ -112,7 +116,7 @@ func (m *Moment) buildStates() {
 
 // Count returns the number of keys in r.
 func (m *Moment) Count(r interval.Range) (n int64) {
-	for ref := range m.items(r) {
+	for ref := range m.itemsAt(m.rev, r) {
 		if m.rev == m.v.rev { // current revision: the index already holds the count
 			from, to := m.v.ranks(bounds(r))
 			return to - from
@@ -137,7 +141,7 @@ func (m *Moment) Live(r interval.Range) iter.Seq[Record] {
 	return func(yield func(Record) bool) {
 		// Start with small batches, because many callers need only the first key.
 		batch, size := make([]position, 0, readAhead), 1
-		for ref := range m.items(r) {
+		for ref := range m.itemsAt(m.rev, r) {
 			if m.state(ref) != keyLive {
 				continue
 			}

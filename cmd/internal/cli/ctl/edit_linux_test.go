@@ -47,7 +47,7 @@ func TestEditStoresOrKeepsWhatWasSaved(t *testing.T) {
 		{name: "empty line", old: "old", script: save + `echo >> "$1"`, stored: "new\n"},
 		{name: "CRLF", old: `$'a\r\nb'`, script: `printf 'c\r\n' >> "$1"`, stored: "a\r\nbc"},
 		{name: "replaced file", old: "old", script: `echo new > "$1~"; mv "$1~" "$1"`, stored: "new"},
-		{name: "saved unchanged", old: "old", script: `echo >> "$1"; ctl put k other`, says: "unchanged", stored: "other"},
+		{name: "only saved", old: "old", script: `echo >> "$1"; ctl put k other`, says: "unchanged", stored: "other"},
 		{name: "private", old: "old", script: `echo $(stat -c %a "${1%/*}" "$1") > "$1"`, stored: "700 600"},
 		{name: "missing", script: save, says: "does not exist yet", stored: "new"},
 		{name: "missing and unsaved", script: "true", says: "unchanged"},
@@ -60,7 +60,10 @@ func TestEditStoresOrKeepsWhatWasSaved(t *testing.T) {
 		{name: "deleted", old: "old", script: save + "ctl del k", code: 1, says: "was deleted", kept: "new"},
 		{name: "editor fails", old: "old", script: "false", code: 1, says: "failed", stored: "old"},
 		{name: "editor saves and fails", old: "old", script: save + "false", code: 1, stored: "old", kept: "new"},
-		{name: "terminated", old: "old", script: save + "kill $PPID; exec sleep 20", code: 143, stored: "old", kept: "new"},
+		{
+			name: "terminated", old: "old", script: save + "kill $PPID; exec sleep 20",
+			code: 143, stored: "old", kept: "new",
+		},
 		{
 			name: "store fails", old: "old", script: `printf %100s x > "$1"`, flags: "--max-request-bytes 50",
 			code: 1, says: "too large", stored: "old", kept: strings.Repeat(" ", 99) + "x",
@@ -86,7 +89,8 @@ func TestEditStoresOrKeepsWhatWasSaved(t *testing.T) {
 	}
 	// The key goes with the lease only if the first edit has kept that.
 	r, kept := sh.edit("k", `echo newer > "$1"; ctl lease revoke `+lease)
-	if stored := sh.piped("get k"); !strings.Contains(r.stderr, "lease ended") || kept != "newer" || stored.stdout != "" {
+	stored := sh.piped("get k")
+	if !strings.Contains(r.stderr, "lease ended") || kept != "newer" || stored.stdout != "" {
 		t.Errorf("an ended lease gives %+v, the file %q and the value %+v", r, kept, stored)
 	}
 }

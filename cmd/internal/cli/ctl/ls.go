@@ -48,7 +48,8 @@ The list and the counts include only the keys that you may read. For etcd's v2 c
 			}
 
 			l := ls{levelReader: r, name: strings.Join(args, ""), keysOnly: keysOnly}
-			if l.prefix = l.name; !asPrefix && l.name != "" && !strings.HasSuffix(l.name, "/") {
+			l.prefix = l.name
+			if !asPrefix && l.name != "" && !strings.HasSuffix(l.name, "/") {
 				l.prefix += "/"
 			}
 			return l.run(ctx)

@@ -29,7 +29,8 @@ func TestKeysOnATerminal(t *testing.T) {
 		"get /app/db/host --raw": {stdout: "db1"},
 	} {
 		got := sh.typed(args)
-		if got.stdout = regexp.MustCompile(`\d+s ago`).ReplaceAllString(got.stdout, "AGO"); got != want {
+		got.stdout = regexp.MustCompile(`\d+s ago`).ReplaceAllString(got.stdout, "AGO")
+		if got != want {
 			t.Errorf("%s: got %+v, want %+v", args, got, want)
 		}
 	}

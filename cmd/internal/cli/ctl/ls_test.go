@@ -53,7 +53,8 @@ func TestLsListsOneLevel(t *testing.T) {
 
 	const contents = "/app/, -, 5, TIME\n/app//, 1, -, -\n/app/db/, 2, -, -\n/app/limit, -, 5, TIME\n"
 	cases := map[string]string{
-		"ls":                           "\\x00, -, 5, TIME\n/, 8, -, -\nbin/, 2, -, -\nmany/, 1010, -, -\n\\xff/, 1, -, -\n",
+		"ls": "\\x00, -, 5, TIME\n/, 8, -, -\nbin/, 2, -, -\nmany/, 1010, -, -\n\\xff/, 1, -, -\n",
+
 		"ls /app/":                     contents,
 		"ls /app":                      "/app, -, 5, TIME\n" + contents,
 		"ls /app/limit":                "/app/limit, -, 5, TIME\n",
@@ -78,7 +79,8 @@ func TestLsListsOneLevel(t *testing.T) {
 	ctl, plain := ctlAt(t, cluster.Endpoints()[0]), ctlAt(t, grpcOnly.Endpoints()[0])
 	for line, want := range cases {
 		got := ctl(line)
-		if got.stdout = printedTime.ReplaceAllString(got.stdout, "TIME"); got != (outcome{stdout: want}) {
+		got.stdout = printedTime.ReplaceAllString(got.stdout, "TIME")
+		if got != (outcome{stdout: want}) {
 			t.Errorf("%q: got %#v, want %q", line, got, want)
 		}
 		if got, want := plain(line), strings.ReplaceAll(want, "TIME", "-"); got != (outcome{stdout: want}) {
@@ -110,7 +112,9 @@ func TestLsAndCompletionShowOnlyWhatTheUserMayRead(t *testing.T) {
 		}
 	}
 
-	for line, want := range map[string]string{"ls": "/, 1, -, -\n", "ls /app": "/app/db/, 1, -, -\n", "ls /app/db/x": ""} {
+	for line, want := range map[string]string{
+		"ls": "/, 1, -, -\n", "ls /app": "/app/db/, 1, -, -\n", "ls /app/db/x": "",
+	} {
 		if got := ctl(line + " --user anne:secret"); got != (outcome{stdout: want}) {
 			t.Errorf("%s: got %+v, want %q", line, got, want)
 		}

@@ -88,7 +88,7 @@ func (r lsResult) json(bool) any {
 	}
 	entries := make([]entry, len(r.Entries))
 	for i, e := range r.Entries {
-		entries[i] = entry{Name: string(e.Key), Folder: e.Folder, Keys: e.Count, ModRev: e.ModRev, Changed: e.Time.UTC()}
+		entries[i] = entry{Name: string(e.Key), Folder: e.Folder, Keys: e.Count, ModRev: e.ModRev, Changed: e.Time}
 		if !utf8.Valid(e.Key) {
 			entries[i].Exact = e.Key
 		}

@@ -2,6 +2,7 @@ package keysync
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -50,6 +51,10 @@ func (c Cluster) Apply(ctx context.Context, p *Plan, progress func(done int)) (R
 			return r, context.Cause(ctx)
 		}
 		w := &write{Cluster: c, changes: batch, since: p.Revision}
+		if first := batch[0]; first.after != nil {
+			first.guard = cmp.Or(first.after.revision, -1) // no key matches an unknown revision
+			w.since = max(w.since, first.guard)
+		}
 		err := w.run(ctx, p)
 		r.Remaining -= len(batch) - len(w.changes)
 		if err != nil {
@@ -70,7 +75,7 @@ func (c Cluster) Apply(ctx context.Context, p *Plan, progress func(done int)) (R
 		r.Last, r.transactions = w.revision, r.transactions+1
 		for _, change := range w.changes {
 			r.add(change.Action)
-			change.made = true
+			change.made, change.revision = true, w.revision
 		}
 		r.Remaining -= len(w.changes)
 		if progress != nil {
@@ -193,6 +198,9 @@ func (w *write) firstChange(ctx context.Context, last int64) (int64, error) {
 // madeAt reports whether all keys have their new state at a revision.
 func (w *write) madeAt(ctx context.Context, rev int64) (bool, error) {
 	for _, c := range w.changes {
+		if c.Action == keep {
+			continue
+		}
 		kv, err := w.read(ctx, c.Key, rev)
 		if err != nil || (kv == nil) != (c.Action == Delete) {
 			return false, err

@@ -31,6 +31,8 @@ func (c *Change) writesFlags() bool { return c.NewFlags != 0 || c.Action == Dele
 // ops returns the operations that make the change.
 func (c *Change) ops() []*pb.RequestOp {
 	switch {
+	case c.Action == keep:
+		return nil
 	case c.Action == Delete && c.writesFlags():
 		return []*pb.RequestOp{opDelete([]byte(c.Key), nil), opDelete([]byte(flagsPrefix+c.Key), nil)}
 	case c.Action == Delete:
@@ -90,9 +92,9 @@ func (c *Change) growth() (keys, bytes int64) {
 	case Create:
 		return 1, int64(len(c.Key) + len(c.New))
 	case Delete:
-		return -1, -int64(len(c.Key) + len(c.Old))
+		return -1, -int64(len(c.Key) + len(c.Old) + c.omitted)
 	}
-	return 0, int64(len(c.New) - len(c.Old))
+	return 0, int64(len(c.New) - len(c.Old) - c.omitted)
 }
 
 // flagsGrowth is like growth, for the key that stores the flags. The change must write that key.
@@ -134,23 +136,32 @@ func order(changes []Change) []*Change {
 }
 
 // split divides the changes into transactions within the limits. sizes holds the encoded size of
-// each change. A change that exceeds a limit gets a transaction of its own. split also returns the
-// size of the largest transaction with several changes.
+// each change. A change that exceeds a limit gets a transaction of its own, which it shares only
+// with a change that is joined to it. split also returns the size of the largest other transaction
+// with several changes.
 func split(changes []*Change, sizes []int, maxOps, maxBytes int) (batches [][]*Change, largest int) {
 	start, ops, size := 0, 0, 0
-	for i, c := range changes {
-		n := 1
-		if c.writesFlags() || c.delayMarker() != "" {
-			n++
+	for i, next := 0, 0; i < len(changes); i = next {
+		n, bytes := 0, 0
+		for ; next == i || (next < len(changes) && changes[next].joined); next++ {
+			n, bytes = n+changes[next].width(), bytes+sizes[next]
 		}
-		if i > start && (ops+n > maxOps || size+sizes[i] > maxBytes) {
+		if i > start && (ops+n > maxOps || size+bytes > maxBytes) {
 			batches = append(batches, changes[start:i])
 			start, ops, size = i, 0, 0
 		}
-		ops, size = ops+n, size+sizes[i]
+		ops, size = ops+n, size+bytes
 		if i > start {
 			largest = max(largest, size)
 		}
 	}
 	return append(batches, changes[start:]), largest
+}
+
+// width returns how much the change counts towards the limit on a transaction's operations.
+func (c *Change) width() int {
+	if c.writesFlags() || c.delayMarker() != "" {
+		return 2
+	}
+	return 1
 }

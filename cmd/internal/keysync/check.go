@@ -53,15 +53,23 @@ type checker struct {
 	maxOps  int
 	fits    int // the size of the largest request that is known to be accepted
 
-	quotas *musterpb.PrefixQuotas // nil if the cluster does not report them
+	// The remaining fields carry over from one plan to the next, if a checker gets several that are
+	// to be applied in turn.
+	quotas      *musterpb.PrefixQuotas // nil if the cluster does not report them
+	need, freed int64                  // the bytes that the changes write, and that moves delete
 }
 
 // check divides the plan into transactions, and sets its Refusal if the cluster would refuse one.
-func (c Cluster) check(ctx context.Context, p *Plan) (err error) {
-	if len(p.Changes) == 0 {
+func (c Cluster) check(ctx context.Context, p *Plan) error {
+	return (&checker{Cluster: c}).check(ctx, p, order(p.Changes))
+}
+
+// check is like Cluster.check. It gets the plan's changes in the order of execution.
+func (k *checker) check(ctx context.Context, p *Plan, changes []*Change) (err error) {
+	if len(changes) == 0 {
 		return nil
 	}
-	k := &checker{Cluster: c, plan: p, changes: order(p.Changes)}
+	k.plan, k.changes = p, changes
 	k.key = slices.MinFunc(k.changes, func(a, b *Change) int { return cmp.Compare(len(a.Key), len(b.Key)) }).Key
 	if k.maxOps, err = k.findMaxOps(ctx); err != nil {
 		return err
@@ -80,7 +88,12 @@ func (c Cluster) check(ctx context.Context, p *Plan) (err error) {
 		}
 		maxBytes = largest * 2 / 3
 	}
-	k.quotas = k.listQuotas(ctx)
+	if err := k.separateLargeMoves(ctx); err != nil {
+		return err
+	}
+	if k.quotas == nil {
+		k.quotas = k.listQuotas(ctx)
+	}
 	for _, step := range []func(context.Context) error{k.checkPermission, k.checkValues, k.checkPrefixQuotas, k.checkSpace} {
 		err := step(ctx)
 		if _, refused := errors.AsType[*refusal](err); refused {
@@ -160,10 +173,11 @@ func (k *checker) checkPermission(ctx context.Context) error {
 	for _, prefix := range []string{"", flagsPrefix} {
 		var keys []string
 		for i := range k.plan.Changes {
-			if c := &k.plan.Changes[i]; prefix == "" || c.writesFlags() {
+			if c := &k.plan.Changes[i]; c.Action != keep && (prefix == "" || c.writesFlags()) {
 				keys = append(keys, prefix+c.Key)
 			}
 		}
+		slices.Sort(keys)
 		if err := k.checkWritable(ctx, keys); err != nil {
 			return err
 		}
@@ -244,7 +258,7 @@ func (k *checker) listQuotas(ctx context.Context) *musterpb.PrefixQuotas {
 func (k *checker) checkPrefixQuotas(context.Context) error {
 	for _, q := range k.quotas.GetQuotas() {
 		prefix := string(q.GetPrefix())
-		if !overlap(prefix, k.plan.Prefix) && !overlap(prefix, flagsPrefix+k.plan.Prefix) {
+		if !k.plan.moves && !overlap(prefix, k.plan.Prefix) && !overlap(prefix, flagsPrefix+k.plan.Prefix) {
 			continue
 		}
 		switch need := peakUsage(q, k.plan.batches); {
@@ -262,7 +276,8 @@ func (k *checker) checkPrefixQuotas(context.Context) error {
 // overlap reports whether a key can have both prefixes.
 func overlap(a, b string) bool { return strings.HasPrefix(a, b) || strings.HasPrefix(b, a) }
 
-// peakUsage returns the highest usage of a quota after a transaction that adds to it.
+// peakUsage returns the highest usage of a quota after a transaction that adds to it. It sets the
+// usage in q to that after the last transaction.
 func peakUsage(q *musterpb.PrefixQuota, batches [][]*Change) (peak machine.Amount) {
 	prefix, used := string(q.GetPrefix()), machine.Amount{Bytes: q.GetUsedBytes(), Keys: q.GetUsedKeys()}
 	for _, batch := range batches {
@@ -284,6 +299,7 @@ func peakUsage(q *musterpb.PrefixQuota, batches [][]*Change) (peak machine.Amoun
 			peak.Bytes = max(peak.Bytes, used.Bytes)
 		}
 	}
+	q.UsedKeys, q.UsedBytes = used.Keys, used.Bytes
 	return peak
 }
 
@@ -291,15 +307,17 @@ func peakUsage(q *musterpb.PrefixQuota, batches [][]*Change) (peak machine.Amoun
 // the writes of all clients.
 func (k *checker) checkSpace(ctx context.Context) error {
 	const recordOverhead = 64 // what a member adds to the size of a put when it checks the quota
-	var need, puts int64
+	puts := 0
 	for _, c := range k.changes {
-		need += int64(len(c.Key) + len(c.New) + recordOverhead)
+		k.need += int64(len(c.Key) + len(c.New) + recordOverhead)
 		if c.NewFlags != 0 {
 			const maxDigits = 20
-			need += int64(len(flagsPrefix) + len(c.Key) + maxDigits + recordOverhead)
+			k.need += int64(len(flagsPrefix) + len(c.Key) + maxDigits + recordOverhead)
 		}
-		if c.Action != Delete {
+		if c.Action == Create || c.Action == Update {
 			puts++
+		} else if c.Action == Delete && k.plan.moves {
+			k.freed += int64(2*(len(c.Key)+recordOverhead) + c.omitted) // the key and its tombstone
 		}
 	}
 	if puts == 0 {
@@ -309,8 +327,8 @@ func (k *checker) checkSpace(ctx context.Context) error {
 	defer cancel()
 	// The check is skipped if the caller may not read the status.
 	s, err := pb.NewMaintenanceClient(k.Conn).Status(statusCtx, &pb.StatusRequest{})
-	if err == nil && s.DbSizeQuota > 0 && s.DbSizeInUse+need > s.DbSizeQuota {
-		if err := k.checkSpaceAfterCompaction(need, s.DbSizeInUse, s.DbSizeQuota); err != nil {
+	if err == nil && s.DbSizeQuota > 0 && s.DbSizeInUse+k.need > s.DbSizeQuota {
+		if err := k.checkSpaceAfterCompaction(k.need, s.DbSizeInUse, s.DbSizeQuota); err != nil {
 			return err
 		}
 		k.plan.needsCompaction = true
@@ -335,7 +353,7 @@ func (k *checker) checkSpaceAfterCompaction(need, used, quota int64) error {
 		// The first writes would cause the compaction of the only copy of the other keys.
 		return refuse(sdk.ErrNoSpace, "the changes need about %d bytes, which do not fit in the cluster's quota "+
 			"beside the old versions; save those with 'muster ctl export --at', and import that file", need)
-	case !k.plan.fromHistory && live+need > machine.ClearsAt(quota):
+	case !k.plan.fromHistory && live+need-k.freed > machine.ClearsAt(quota):
 		// Beyond this, no compaction could clear an alarm that the writes raise.
 		return refuse(sdk.ErrNoSpace, text+"; delete keys, or raise the members' --quota-backend-bytes",
 			need, max(0, quota-used))

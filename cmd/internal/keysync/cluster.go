@@ -110,9 +110,20 @@ func prefixRange(prefix string) (key, end []byte) {
 
 // revision returns the current revision. It fails unless the caller may read the whole prefix.
 func (c Cluster) revision(ctx context.Context, prefix string) (int64, error) {
-	key, end := prefixRange(prefix)
-	resp, err := c.get(ctx, &pb.RangeRequest{Key: key, RangeEnd: end, CountOnly: true})
+	resp, err := c.count(ctx, prefix, prefixRange)
 	return resp.GetHeader().GetRevision(), err
+}
+
+// A selector returns the range of keys that a name stands for, as prefixRange does.
+type selector func(name string) (key, end []byte)
+
+// oneKey is the selector of a single key.
+func oneKey(name string) (key, end []byte) { return []byte(name), nil }
+
+// count counts the selected keys at the current revision.
+func (c Cluster) count(ctx context.Context, name string, keys selector) (*pb.RangeResponse, error) {
+	key, end := keys(name)
+	return c.get(ctx, &pb.RangeRequest{Key: key, RangeEnd: end, CountOnly: true})
 }
 
 // errStopped ends a read whose consumer needs no more keys.

@@ -1,5 +1,5 @@
 // Package keysync brings the keys under a prefix to a wanted state. It implements undo, export and
-// import for both the command line and the console.
+// import for both the command line and the console, and copies and moves keys ([Cluster.Copy]).
 //
 // The wanted state is an earlier revision ([Cluster.At]), a state replayed from a backup
 // ([FromView]) or a file ([Parse]). [Cluster.PlanUndo] and [Cluster.PlanImport] compare it with the

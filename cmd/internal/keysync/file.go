@@ -129,12 +129,17 @@ func (f *File) Move(prefix string) error {
 		}
 	}
 
-	// A prefix that ends in another separator, such as "app.", is deliberate.
-	last, _ := utf8.DecodeLastRuneInString(prefix)
-	f.lostSlash = fromFolder && (unicode.IsLetter(last) || unicode.IsDigit(last))
+	f.lostSlash = fromFolder && endsInName(prefix)
 	f.addedSlash = f.Prefix != "" && f.doubled.Count > 0
 	f.Prefix = prefix
 	return nil
+}
+
+// endsInName reports whether prefix may be a folder's name without its slash. A prefix that ends in
+// another separator, such as "app.", is deliberate.
+func endsInName(prefix string) bool {
+	last, _ := utf8.DecodeLastRuneInString(prefix)
+	return unicode.IsLetter(last) || unicode.IsDigit(last)
 }
 
 func (f *File) hasSlashKeys() bool {

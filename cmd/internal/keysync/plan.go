@@ -20,6 +20,8 @@ const (
 	Create Action = "create"
 	Update Action = "change"
 	Delete Action = "delete"
+
+	keep Action = "keep" // the key is not written, but must not have changed
 )
 
 // A Change is one step of a plan.
@@ -35,6 +37,12 @@ type Change struct {
 	made      bool   // Apply has made the change
 	flagsSize int64  // of the key and value that store the flags now, or 0 if there are none
 	hides     string // a v2 file that a directory hides after the change
+
+	// These fields serve copies and moves.
+	joined   bool    // the change must be in the same transaction as the one before it
+	after    *Change // if not nil, the guard is the revision at which that change is made
+	revision int64   // at which Apply has made the change, or 0 if that is unknown
+	omitted  int     // the size of the old value, if Old is left empty to save memory
 
 	// These fields serve the rule for live records.
 	kind       liveKind
@@ -112,6 +120,7 @@ type Plan struct {
 
 	batches         [][]*Change // the changes of each transaction
 	fromHistory     bool        // the wanted state is an earlier revision in the cluster
+	moves           bool        // each deleted key has a copy, so the store does not grow by it
 	needsCompaction bool        // the changes fit only once the cluster has discarded history
 }
 
@@ -297,9 +306,7 @@ func (d *differ) add(key string, wanted, now *entry, changedLater bool) {
 	} else {
 		c.New, c.NewFlags, c.lease = wanted.value, wanted.flags, wanted.lease
 	}
-	if f, ok := d.now.flags[key]; ok {
-		c.flagsSize = int64(len(flagsPrefix) + len(key) + len(f.value))
-	}
+	c.flagsSize = d.now.flagsSize(key)
 	const overhead = 128
 	d.size += int64(overhead + len(key) + len(c.Old) + len(c.New))
 	d.plan.Changes = append(d.plan.Changes, c)

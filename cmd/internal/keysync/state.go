@@ -168,6 +168,15 @@ func (l *listing) expiringDir(key string) string {
 	return ""
 }
 
+// flagsSize returns the size of the key and value that store the flags of key, or 0 if there are none.
+func (l *listing) flagsSize(key string) int64 {
+	f, ok := l.flags[key]
+	if !ok {
+		return 0
+	}
+	return int64(len(flagsPrefix) + len(key) + len(f.value))
+}
+
 func (l *listing) noteDir(kv *mvccpb.KeyValue) bool {
 	if kv.Lease != 0 && strings.HasSuffix(string(kv.Key), "/") && machine.OriginOf(kv) != 0 {
 		l.expiring[string(kv.Key)] = true
@@ -180,6 +189,11 @@ const maxV2Depth = 128
 
 // list returns the keys under prefix, with their Consul flags and locks.
 func (s State) list(ctx context.Context, prefix string) (*listing, error) {
+	return s.listSelected(ctx, prefix, prefixRange)
+}
+
+// listSelected is like list, for the keys that a selector makes of prefix.
+func (s State) listSelected(ctx context.Context, prefix string, keys selector) (*listing, error) {
 	l := &listing{expiring: map[string]bool{}, flags: map[string]entry{}}
 	for i, depth := 1, 0; i < len(prefix)-1 && prefix[0] == '/' && depth < maxV2Depth; i++ {
 		if prefix[i] != '/' {
@@ -192,7 +206,7 @@ func (s State) list(ctx context.Context, prefix string) (*listing, error) {
 		}
 	}
 	if isConsulKey(prefix) {
-		key, end := prefixRange(flagsPrefix + prefix)
+		key, end := keys(flagsPrefix + prefix)
 		err := s.scan(ctx, key, end, func(kv *mvccpb.KeyValue) bool {
 			n, _ := strconv.ParseUint(string(kv.Value), 10, 64) // Consul's API ignores the error too
 			l.flags[string(kv.Key[len(flagsPrefix):])] = entry{value: kv.Value, flags: n, revision: kv.ModRevision}
@@ -202,12 +216,12 @@ func (s State) list(ctx context.Context, prefix string) (*listing, error) {
 			return nil, err
 		}
 	}
-	locks, err := s.heldLocks(ctx, prefix)
+	locks, err := s.heldLocks(ctx, prefix, keys)
 	if err != nil {
 		return nil, err
 	}
 	l.each = func(yield func(entry) bool) error {
-		key, end := prefixRange(prefix)
+		key, end := keys(prefix)
 		return s.scan(ctx, key, end, func(kv *mvccpb.KeyValue) bool {
 			l.noteDir(kv)
 			e := entry{
@@ -227,12 +241,12 @@ func (s State) list(ctx context.Context, prefix string) (*listing, error) {
 }
 
 // heldLocks returns the lock records that name a holder, for the Consul keys under prefix.
-func (s State) heldLocks(ctx context.Context, prefix string) (map[string]consulstate.Lock, error) {
+func (s State) heldLocks(ctx context.Context, prefix string, keys selector) (map[string]consulstate.Lock, error) {
 	locks := map[string]consulstate.Lock{}
 	if !isConsulKey(prefix) {
 		return locks, nil
 	}
-	key, end := prefixRange(keyspace.ConsulLocks + prefix)
+	key, end := keys(keyspace.ConsulLocks + prefix)
 	err := s.scan(ctx, key, end, func(kv *mvccpb.KeyValue) bool {
 		if l, err := consulstate.DecodeLock(kv.Value, kv.ModRevision); err == nil && l.Session != "" {
 			locks[string(kv.Key[len(keyspace.ConsulLocks):])] = l

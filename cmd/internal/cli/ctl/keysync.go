@@ -289,6 +289,8 @@ func (o *syncFlags) reverseCommand(
 	return o.commandLine(v, "undo", plan.Folder(), flags, exact), warning
 }
 
+const permissionRemedy = "grant the permission through a role, or use another --user"
+
 // refusalFailure reports that a plan was refused before its first write. It returns nil for nil.
 func (job syncJob) refusalFailure(err error) error {
 	if err == nil {
@@ -301,7 +303,7 @@ func (job syncJob) refusalFailure(err error) error {
 	case errors.Is(err, keysync.ErrPruneSiblings):
 		hint += "; " + job.folderRemedy + " to prune only that folder, or add --force to delete those keys too"
 	case errors.Is(err, sdk.ErrPermissionDenied):
-		hint += "; grant the permission through a role, or use another --user"
+		hint += "; " + permissionRemedy
 	case errors.Is(err, sdk.ErrNoSpace):
 		hint += "; first save the old keys with 'export --at', because they may be compacted soon; " +
 			"then raise --quota-backend-bytes or free space with 'compaction'"

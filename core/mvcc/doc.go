@@ -42,7 +42,8 @@
 //   - An index item points to its key's newest version, which is always present. A key without
 //     versions has no item.
 //   - Memory reachable from a View is never modified. Chunks grow only at the end, and nodes of an
-//     older epoch are copied before they are changed.
+//     older epoch are copied before they are changed. The one exception is a cache in inner nodes,
+//     which readers fill atomically.
 //   - Reads, hashes, dumps and quota charges depend only on transactions and calls to Compact,
 //     never on CompactStep or on a round trip through Dump and Loader.
 //   - Once CompactStep reports that no work remains, the chunks take at most twice the size of the

@@ -341,7 +341,7 @@ func (s *Store) verify(tb testing.TB) {
 			if i+1 < int(nd.n) {
 				h = &nd.seps[i+1]
 			}
-			live := walk(nd.children[i], l, h)
+			live := walk(nd.children.nodes[i], l, h)
 			if live != nd.refs[i] {
 				tb.Fatalf("a child has %d live keys, but its parent records %d", live, nd.refs[i])
 			}

@@ -83,6 +83,7 @@ type snapshot struct {
 	root       *node
 	rev        int64
 	compactRev int64
+	published  bool // the nodes will not change
 }
 
 // resolveRev validates a requested revision and returns the revision to read at.
@@ -186,7 +187,7 @@ func (s *snapshot) ranks(key, end []byte) (from, to int64) {
 // Range reads the keys that o selects. At the current revision, counting the keys takes O(log n)
 // time. Reading a page in ascending or descending key order takes time proportional to the page's
 // size. With an older revision, a filter or another sort order, Range examines every key in the
-// range.
+// range, except that a View remembers the oldest and the last modified key of each subtree.
 func (s *snapshot) Range(o RangeOptions) (RangeResult, error) {
 	rev, err := s.resolveRev(o.Rev)
 	if err != nil {
@@ -259,6 +260,11 @@ func (s *snapshot) rangeCurrent(o *RangeOptions, res *RangeResult) {
 	from, to := s.ranks(o.Key, o.End)
 	res.Count = to - from
 	if o.CountOnly || res.Count == 0 {
+		return
+	}
+	if x, ok := o.extreme(); ok && s.published {
+		res.KVs, res.More = []Record{s.h.newest(x.find(s.h, s.root, from, to)).record()}, res.Count > 1
+		res.Seen = res.Count // as in a Tx, because the limit on a txn's reads must not depend on a cache
 		return
 	}
 	if o.filtered() || o.SortBy != SortKey {

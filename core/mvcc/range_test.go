@@ -3,6 +3,8 @@ package mvcc
 import (
 	"bytes"
 	"fmt"
+	"math/rand/v2"
+	"reflect"
 	"testing"
 )
 
@@ -54,5 +56,44 @@ func TestSortedReadSkipsDeletedKeys(t *testing.T) {
 	r, err := s.Publish().Range(o)
 	if err != nil || r.Seen != 4 || len(r.KVs) != 1 || string(r.KVs[0].Key()) != "k2007" {
 		t.Errorf("got %+v, %v; want k2007 after examining 4 keys", r, err)
+	}
+}
+
+func TestTheOldestAndNewestKeyAreThoseOfAFullSort(t *testing.T) {
+	s, rng := New(), rand.New(rand.NewPCG(1, 2))
+	key := func() []byte { return fmt.Appendf(nil, "k%04d", rng.IntN(10000)) }
+	var views []*View
+	for round := range 60 {
+		tx := s.Begin()
+		for range 300 {
+			tx.Put(key(), nil, 0)
+		}
+		tx.Commit()
+		tx = s.Begin()
+		from := key()
+		tx.DeleteRange(from, append(from[:3:3], 0xff), nil)
+		tx.Commit()
+		if round%7 == 6 {
+			if err := s.Compact(s.Publish().Rev()); err != nil {
+				t.Fatal(err)
+			}
+			for s.CompactStep(1000) {
+			}
+		}
+		views = append(views, s.Publish())
+
+		for i := range 8 {
+			v := views[max(0, round-i/2)] // views share nodes
+			o := RangeOptions{Key: key(), End: key(), SortBy: SortCreate}
+			if i%2 == 1 {
+				o.SortBy, o.Order = SortMod, OrderDescend
+			}
+			want, _ := v.Range(o)
+			want.KVs, want.More = want.KVs[:min(1, want.Count)], want.Count > 1
+			o.Limit = 1
+			if got, err := v.Range(o); err != nil || !reflect.DeepEqual(got, want) {
+				t.Fatalf("round %d, %+v: got %+v, %v; want %+v", round, o, got, err, want)
+			}
+		}
 	}
 }

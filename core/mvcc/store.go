@@ -114,7 +114,7 @@ func (s *Store) Advance(rev int64) {
 func (s *Store) Publish() *View {
 	s.mustBeIdle("Publish")
 	v := &View{frozen: s.h, keys: s.live, released: s.released, releasable: s.releasable}
-	v.snapshot = snapshot{h: &v.frozen, root: s.index.freeze(), rev: s.rev, compactRev: s.compactRev}
+	v.snapshot = snapshot{h: &v.frozen, root: s.index.freeze(), rev: s.rev, compactRev: s.compactRev, published: true}
 	return v
 }
 

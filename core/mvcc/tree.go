@@ -28,7 +28,7 @@ const (
 //
 // A node whose epoch differs from the tree's epoch is shared with a View and is never modified.
 type node struct {
-	children *[fanout]*node // nil in a leaf
+	children *branch // nil in a leaf
 	// In an inner node, the keys of children[i] are in [seps[i], seps[i+1]); seps[0] is unused. The
 	// slice is replaced, never modified.
 	seps  []string
@@ -135,22 +135,26 @@ func (nd *node) countLive() uint64 {
 	return sum
 }
 
+// liveAt returns the number of live keys in the item or child at position i.
+func (nd *node) liveAt(i int) int64 {
+	if nd.children == nil {
+		return int64(nd.refs[i]>>63 ^ 1)
+	}
+	return int64(nd.refs[i])
+}
+
 // eachLive visits the live items below nd whose ranks among them are in [from, to). It reports
 // false if yield does.
 func (nd *node) eachLive(from, to int64, yield func(ref uint64) bool) bool {
 	for i := 0; i < int(nd.n) && to > 0; i++ {
-		ref := nd.refs[i]
-		live := int64(ref)
-		if nd.children == nil {
-			live = int64(ref>>63 ^ 1)
-		}
+		ref, live := nd.refs[i], nd.liveAt(i)
 		switch {
 		case live == 0 || live <= from:
 		case nd.children == nil:
 			if !yield(ref) {
 				return false
 			}
-		case !nd.children[i].eachLive(from, to, yield):
+		case !nd.children.nodes[i].eachLive(from, to, yield):
 			return false
 		}
 		from, to = from-live, to-live
@@ -162,7 +166,7 @@ func (nd *node) eachLive(from, to int64, yield func(ref uint64) bool) bool {
 func lookup(h *history, root *node, key []byte) (ref uint64, ok bool) {
 	nd := root
 	for nd.children != nil {
-		nd = nd.children[nd.childIndex(key)]
+		nd = nd.children.nodes[nd.childIndex(key)]
 	}
 	pos, found, _ := nd.search(h, key)
 	if !found {
@@ -180,7 +184,7 @@ func rank(h *history, root *node, key []byte) int64 {
 		for _, n := range nd.refs[:i] {
 			sum += n
 		}
-		nd = nd.children[i]
+		nd = nd.children.nodes[i]
 	}
 	pos, _, _ := nd.search(h, key)
 	for _, ref := range nd.refs[:pos] {
@@ -209,7 +213,7 @@ func (it *iterator) seek(h *history, root *node, key []byte) {
 		i := nd.childIndex(key)
 		it.path[it.depth] = step{nd, i}
 		it.depth++
-		nd = nd.children[i]
+		nd = nd.children.nodes[i]
 	}
 	pos, _, _ := nd.search(h, key)
 	it.path[it.depth] = step{nd, pos}
@@ -228,7 +232,7 @@ func (it *iterator) seekRank(root *node, k uint64) {
 		}
 		it.path[it.depth] = step{nd, i}
 		it.depth++
-		nd = nd.children[i]
+		nd = nd.children.nodes[i]
 	}
 	i := 0
 	for ; i < int(nd.n); i++ {
@@ -265,7 +269,7 @@ func (it *iterator) nextLeaf() bool {
 	}
 	it.path[d].i++
 	for ; d < it.depth; d++ {
-		it.path[d+1] = step{it.path[d].nd.children[it.path[d].i], 0}
+		it.path[d+1] = step{it.path[d].nd.children.nodes[it.path[d].i], 0}
 	}
 	return true
 }

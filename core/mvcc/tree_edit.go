@@ -27,8 +27,7 @@ func (t *tree) writable(nd *node) *node {
 	c := *nd
 	c.epoch = t.epoch
 	if nd.children != nil {
-		kids := *nd.children
-		c.children = &kids
+		c.children = &branch{nodes: nd.children.nodes}
 	}
 	return &c
 }
@@ -39,10 +38,10 @@ func (t *tree) seek(h *history, key []byte) (leaf *node, pos int, found, fits bo
 	leaf, t.depth = t.root, 0
 	for leaf.children != nil {
 		i := leaf.childIndex(key)
-		child := leaf.children[i]
+		child := leaf.children.nodes[i]
 		if child.epoch != t.epoch {
 			child = t.writable(child)
-			leaf.children[i] = child
+			leaf.children.nodes[i] = child
 		}
 		t.path[t.depth] = step{leaf, i}
 		t.depth++
@@ -103,20 +102,20 @@ func (t *tree) insertSibling(left, right *node, sep string) {
 			}
 			return
 		}
-		up := &node{epoch: t.epoch, children: new([fanout]*node)}
+		up := &node{epoch: t.epoch, children: new(branch)}
 		if i+1 == fanout {
-			up.children[0], up.refs[0], up.n = right, right.countLive(), 1
+			up.children.nodes[0], up.refs[0], up.n = right, right.countLive(), 1
 			up.seps = make([]string, 1)
 			left, right = nd, up
 			continue
 		}
 		const m = fanout / 2
-		up.n = uint32(copy(up.children[:], nd.children[m:]))
+		up.n = uint32(copy(up.children.nodes[:], nd.children.nodes[m:]))
 		copy(up.refs[:], nd.refs[m:])
 		up.seps = slices.Clone(nd.seps[m:])
 		promoted := up.seps[0]
 		nd.n = m
-		clear(nd.children[m:])
+		clear(nd.children.nodes[m:])
 		nd.seps = slices.Clone(nd.seps[:m])
 		if i+1 <= m {
 			nd.insertChild(i+1, right, sep)
@@ -127,8 +126,8 @@ func (t *tree) insertSibling(left, right *node, sep string) {
 		}
 		left, right, sep = nd, up, promoted
 	}
-	root := &node{epoch: t.epoch, children: new([fanout]*node), n: 2, seps: []string{"", sep}}
-	root.children[0], root.children[1] = left, right
+	root := &node{epoch: t.epoch, children: new(branch), n: 2, seps: []string{"", sep}}
+	root.children.nodes[0], root.children.nodes[1] = left, right
 	root.refs[0], root.refs[1] = left.countLive(), right.countLive()
 	root.rebuildSepParts()
 	t.root = root
@@ -142,22 +141,22 @@ func (t *tree) remove(h *history, leaf *node, pos int) {
 	leaf.n--
 	for d := t.depth - 1; d >= 0; d-- {
 		nd, i := t.path[d].nd, t.path[d].i
-		child := nd.children[i]
+		child := nd.children.nodes[i]
 		switch {
 		case child.n == 0:
 			nd.removeChild(i)
 			continue
 		case child.n >= fanout/4:
 			return
-		case i+1 < int(nd.n) && child.n+nd.children[i+1].n <= fanout*3/4:
-		case i > 0 && child.n+nd.children[i-1].n <= fanout*3/4:
+		case i+1 < int(nd.n) && child.n+nd.children.nodes[i+1].n <= fanout*3/4:
+		case i > 0 && child.n+nd.children.nodes[i-1].n <= fanout*3/4:
 			i--
 		default:
 			return
 		}
-		left := t.writable(nd.children[i])
-		nd.children[i] = left
-		left.absorb(h, nd.children[i+1], nd.seps[i+1])
+		left := t.writable(nd.children.nodes[i])
+		nd.children.nodes[i] = left
+		left.absorb(h, nd.children.nodes[i+1], nd.seps[i+1])
 		nd.refs[i] += nd.refs[i+1]
 		nd.removeChild(i + 1)
 	}
@@ -166,7 +165,7 @@ func (t *tree) remove(h *history, leaf *node, pos int) {
 			t.root = &node{epoch: t.epoch}
 			return
 		}
-		t.root = t.root.children[0]
+		t.root = t.root.children.nodes[0]
 	}
 }
 
@@ -225,26 +224,26 @@ func (nd *node) absorb(h *history, right *node, sep string) {
 		nd.rebuildParts(h)
 		return
 	}
-	copy(nd.children[n:], right.children[:right.n])
+	copy(nd.children.nodes[n:], right.children.nodes[:right.n])
 	nd.seps = slices.Concat(nd.seps[:n], []string{sep}, right.seps[1:])
 	nd.rebuildSepParts()
 }
 
 // insertChild inserts a child and its separator into an inner node that is not full.
 func (nd *node) insertChild(i int, child *node, sep string) {
-	copy(nd.children[i+1:], nd.children[i:nd.n])
+	copy(nd.children.nodes[i+1:], nd.children.nodes[i:nd.n])
 	copy(nd.refs[i+1:], nd.refs[i:nd.n])
-	nd.children[i], nd.refs[i] = child, child.countLive()
+	nd.children.nodes[i], nd.refs[i] = child, child.countLive()
 	nd.seps = slices.Concat(nd.seps[:i], []string{sep}, nd.seps[i:])
 	nd.n++
 	nd.rebuildSepParts()
 }
 
 func (nd *node) removeChild(i int) {
-	copy(nd.children[i:], nd.children[i+1:nd.n])
+	copy(nd.children.nodes[i:], nd.children.nodes[i+1:nd.n])
 	copy(nd.refs[i:], nd.refs[i+1:nd.n])
 	nd.n--
-	nd.children[nd.n] = nil
+	nd.children.nodes[nd.n] = nil
 	nd.seps = slices.Concat(nd.seps[:i], nd.seps[i+1:])
 	nd.rebuildSepParts()
 }

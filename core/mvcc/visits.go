@@ -81,7 +81,7 @@ func (it *iterator) distance(stop *iterator) (n int64) {
 	return n + int64(b.i-a.i)
 }
 
-// itemsBelow estimates the number of items under nd.children[from:to]. height is the number of
+// itemsBelow estimates the number of items under nd.children.nodes[from:to]. height is the number of
 // levels between nd and the leaves. The tree does not count deleted keys, so the estimate assumes
 // that deeper nodes are 3/4 full.
 func (nd *node) itemsBelow(from, to, height int) (n int64) {
@@ -90,7 +90,7 @@ func (nd *node) itemsBelow(from, to, height int) (n int64) {
 		each *= fanout * 3 / 4
 	}
 	for i := from; i < to; i++ {
-		n += max(int64(nd.refs[i]), int64(nd.children[i].n)*each)
+		n += max(int64(nd.refs[i]), int64(nd.children.nodes[i].n)*each)
 	}
 	return n
 }

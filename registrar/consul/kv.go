@@ -239,7 +239,7 @@ func (a *API) deleteKeys(r *request) error {
 		return err
 	}
 	if !res.Succeeded { // Consul returns true if the key is already gone
-		l, err := a.list(r.Context(), k, true, false)
+		l, err := a.list(r.Context(), k, detail{keysOnly: true}, false)
 		res.Succeeded = err == nil && len(l.pairs) == 0
 	}
 	return r.reply(res.Succeeded)

@@ -53,8 +53,10 @@ func sizeOf(pairs []pair) (n int) {
 const pairOverhead = 96
 
 // list reads a range. If the caller may read only parts of a prefix, it reads those, as Consul does.
-func (a *API) list(ctx context.Context, k keyRange, keysOnly, stale bool) (listing, error) {
-	q := keyQuery{ranges: []keyRange{k}, keysOnly: keysOnly, flags: !keysOnly, locks: !keysOnly}
+func (a *API) list(ctx context.Context, k keyRange, d detail, stale bool) (listing, error) {
+	q := keyQuery{
+		ranges: []keyRange{k}, keysOnly: d.keysOnly, separator: d.separator, flags: !d.keysOnly, locks: !d.keysOnly,
+	}
 	age := a.allowStale(&q, stale)
 	var s keySnapshot
 	err := relaylimit.ReadForClient(ctx, func(ctx context.Context) (err error) {
@@ -78,14 +80,11 @@ func (a *API) list(ctx context.Context, k keyRange, keysOnly, stale bool) (listi
 		scope = maphash.String(rangeSeed, fmt.Sprintf("%q", l.spans))
 	}
 	var newest int64
-	l.pairs = slices.Grow(l.pairs, len(s.keys))
-	for _, key := range s.sortedKeys() {
-		if e := s.keys[key]; e.exists() {
-			l.pairs = append(l.pairs, e.pair(key, s.offset))
-			newest = max(newest, e.mod+s.offset)
-		}
+	pairs, count := s.pairs()
+	for _, p := range pairs {
+		newest = max(newest, p.ModifyIndex)
 	}
-	l.content = rangeContent{s.history, len(l.pairs), newest, scope}
+	l.pairs, l.content = pairs, rangeContent{s.history, count, newest, scope}
 	if k.prefix || len(l.pairs) == 0 {
 		l.index = a.rangeIndexes.observe(l.subject, l.content, l.rev)
 	} else {
@@ -120,7 +119,12 @@ func (a *API) getKeys(r *request) error {
 		return err
 	}
 	k = a.intendedKey(r.Context(), k, b.stale)
-	l, err := a.awaitListing(r.Context(), k, keysOnly, b)
+	d := detail{keysOnly: keysOnly}
+	if keysOnly {
+		//nolint:misspell // Consul also accepts the spelling of its first releases
+		d.separator = cmp.Or(r.query.Get("separator"), r.query.Get("seperator"))
+	}
+	l, err := a.awaitListing(r.Context(), k, d, b)
 	if err != nil {
 		return err
 	}
@@ -132,8 +136,7 @@ func (a *API) getKeys(r *request) error {
 	case len(l.pairs) == 0 && (!keysOnly || k.key != ""):
 		r.w.WriteHeader(http.StatusNotFound)
 	case keysOnly:
-		//nolint:misspell // Consul also accepts the spelling of its first releases
-		names := keyNames(l.pairs, k.key, cmp.Or(r.query.Get("separator"), r.query.Get("seperator")))
+		names := keyNames(l.pairs, k.key, d.separator)
 		if len(names) > maxBufferedReply/pairOverhead {
 			return streamList(r, []string{}, names)
 		}
@@ -153,7 +156,7 @@ func (a *API) getKeys(r *request) error {
 // redirects reads to it, so programs get away with joining "app/" and "/limit".
 func (a *API) intendedKey(ctx context.Context, k keyRange, stale bool) keyRange {
 	exists := func(k keyRange) bool {
-		l, err := a.list(ctx, k, true, stale)
+		l, err := a.list(ctx, k, detail{keysOnly: true}, stale)
 		return err == nil && len(l.pairs) > 0
 	}
 	if clean := (keyRange{cleanPath("/" + k.key)[1:], k.prefix}); clean != k && clean.key != "" && !exists(k) && exists(clean) {

@@ -93,7 +93,7 @@ func TestADeletionRaisesTheIndexHoweverShortTheWait(t *testing.T) {
 		a := r.api.Load()
 		for _, k := range []keyRange{{"a/b", false}, {"a/", true}} {
 			index := must.Get(strconv.ParseInt(before["kv/a/?recurse&"].index(), 10, 64))
-			if l := must.Get(a.awaitListing(r.Context(), k, false, blocking{index: index})); l.index <= index {
+			if l := must.Get(a.awaitListing(r.Context(), k, detail{}, blocking{index: index})); l.index <= index {
 				r.Errorf("%v: index %d after the deletion; want more than %d", k, l.index, index)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/base/txnnest"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 	"github.com/musterhq/muster/sdk"
@@ -24,6 +25,8 @@ type keyQuery struct {
 	// is set, a caller who may not read the lock records is refused.
 	flags, locks, needLocks bool
 	keysOnly, serializable  bool
+	// separator, if set, selects one level of the only range; see readLevel.
+	separator string
 }
 
 // A keyState is a key with its flags and its lock. If the key does not exist, create and mod are 0.
@@ -52,6 +55,7 @@ func (k keyState) pair(key string, offset int64) pair {
 type keySnapshot struct {
 	query    keyQuery // without the records that the caller may not read
 	keys     map[string]keyState
+	level    []*sdk.GetResult // takes the place of keys if the query has a separator
 	sessions map[string]liveSession
 	rev      int64
 	history  string
@@ -71,16 +75,20 @@ type liveSession struct {
 	mod int64
 }
 
-// ops returns the reads of q. Each key is read before its records.
-func (q keyQuery) ops() (ops []sdk.Op) {
-	var opts []sdk.Option
+// options returns the options of each read.
+func (q keyQuery) options() (opts []sdk.Option) {
 	if q.keysOnly {
 		opts = append(opts, sdk.WithKeysOnly())
 	}
 	if q.serializable {
 		opts = append(opts, sdk.WithSerializable())
 	}
-	opts = slices.Clip(opts)
+	return slices.Clip(opts)
+}
+
+// ops returns the reads of q. Each key is read before its records.
+func (q keyQuery) ops() (ops []sdk.Op) {
+	opts := q.options()
 	for _, s := range q.spans() {
 		ops = append(ops, s.op(sdk.OpGet, "", opts...))
 		if q.flags {
@@ -99,20 +107,16 @@ func (q keyQuery) ops() (ops []sdk.Op) {
 // decode builds a snapshot from the reads in results.
 func (q keyQuery) decode(results []sdk.OpResult) (keySnapshot, error) {
 	s := keySnapshot{query: q, keys: map[string]keyState{}, sessions: map[string]liveSession{}}
+	if q.separator != "" {
+		s.level = readsIn(results)
+		return s, nil
+	}
 	return s, s.addAll(results)
 }
 
 func (s *keySnapshot) addAll(results []sdk.OpResult) error {
-	for _, part := range results {
-		if part.Txn != nil {
-			if err := s.addAll(part.Txn.Results); err != nil {
-				return err
-			}
-		}
-		if part.Get == nil {
-			continue
-		}
-		for _, kv := range part.Get.KVs {
+	for _, read := range readsIn(results) {
+		for _, kv := range read.KVs {
 			if err := s.add(kv); err != nil {
 				return fmt.Errorf("cannot read %q: %w", kv.Key, err)
 			}
@@ -176,6 +180,10 @@ func (a *API) readKeys(ctx context.Context, q keyQuery) (keySnapshot, error) {
 // readAllowed runs q without the records that the caller may not read, and returns the query that
 // it ran.
 func (a *API) readAllowed(ctx context.Context, q keyQuery) (res sdk.TxnResult, ran keyQuery, err error) {
+	if q.separator != "" {
+		res, err = a.readLevel(ctx, q)
+		return res, q, err
+	}
 	denied := func(flags, locks bool) bool {
 		ran = q
 		ran.flags, ran.locks = flags, locks
@@ -195,19 +203,11 @@ func (a *API) readAllowed(ctx context.Context, q keyQuery) (res sdk.TxnResult, r
 	return res, ran, err
 }
 
-// txnWidth is the highest number of operations or comparisons at one level of a transaction.
-// --max-txn-ops limits the sum of the widths of nested levels, and three levels hold the largest
-// of Consul's transactions.
-const txnWidth = 32
+// txnWidth is the width of a transaction's levels. Three levels hold the largest of Consul's
+// transactions.
+const txnWidth = txnnest.Width
 
 // nestOps groups ops into nested transactions until at most txnWidth remain.
 func nestOps(ops []sdk.Op) []sdk.Op {
-	for len(ops) > txnWidth {
-		var groups []sdk.Op
-		for group := range slices.Chunk(ops, txnWidth) {
-			groups = append(groups, sdk.OpTxn(sdk.Txn{Then: group}))
-		}
-		ops = groups
-	}
-	return ops
+	return txnnest.Nest(ops, func(group []sdk.Op) sdk.Op { return sdk.OpTxn(sdk.Txn{Then: group}) })
 }

@@ -17,12 +17,12 @@ const maxIdleListing = 4 << 10
 
 // awaitListing waits until a range has changed after the request's index, or until the wait times
 // out. It then lists the range.
-func (a *API) awaitListing(ctx context.Context, k keyRange, keysOnly bool, b blocking) (listing, error) {
+func (a *API) awaitListing(ctx context.Context, k keyRange, d detail, b blocking) (listing, error) {
 	wasStale := a.cfg.Catalog.Staleness() > 0
-	l, err := a.list(ctx, k, keysOnly, b.stale)
+	l, err := a.list(ctx, k, d, b.stale)
 	// A stale read may have come from a lagging member. If so, repeat it as a linearizable read.
 	if err == nil && b.stale && l.rev < b.index {
-		l, err = a.list(ctx, k, keysOnly, false)
+		l, err = a.list(ctx, k, d, false)
 	}
 	if otherHistory := b.index <= l.offset || b.index > l.rev; err != nil || otherHistory || l.content.newest > b.index {
 		return l, err
@@ -58,26 +58,26 @@ func (a *API) awaitListing(ctx context.Context, k keyRange, keysOnly bool, b blo
 	case ctx.Err() != nil:
 		return l, ctx.Err()
 	case changed, err != nil: // a listing goes on with what its caller may still read
-		return a.listChanged(ctx, k, keysOnly, b.index)
+		return a.listChanged(ctx, k, d, b.index)
 	case wasStale || a.cfg.Catalog.Staleness() > 0:
 		// During an outage, the watch may have missed a change, so list the keys again.
-		return a.list(ctx, k, keysOnly, b.stale)
+		return a.list(ctx, k, d, b.stale)
 	case dropped, l.narrowed:
 		before := l.content
-		if l, err = a.list(ctx, k, keysOnly, b.stale); err != nil || l.offset >= b.index || l.content != before {
+		if l, err = a.list(ctx, k, d, b.stale); err != nil || l.offset >= b.index || l.content != before {
 			return l, err
 		}
 	}
 	if l.index != b.index && !a.hadKeys(ctx, l.spans, b.index-l.offset, l.content.count) {
-		return a.listChanged(ctx, k, keysOnly, b.index)
+		return a.listChanged(ctx, k, d, b.index)
 	}
 	l.index = b.index
 	return l, nil
 }
 
 // listChanged lists a range that has changed after the given index.
-func (a *API) listChanged(ctx context.Context, k keyRange, keysOnly bool, index int64) (listing, error) {
-	l, err := a.list(ctx, k, keysOnly, false)
+func (a *API) listChanged(ctx context.Context, k keyRange, d detail, index int64) (listing, error) {
+	l, err := a.list(ctx, k, d, false)
 	if err == nil && l.index <= index {
 		l.index = l.rev // a key came and went, or another agent gave the client its index
 		a.rangeIndexes.supersede(l.subject, l.content, l.rev)

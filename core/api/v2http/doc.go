@@ -9,7 +9,7 @@
 // permissions, quotas and leadership. It has no state and no goroutine.
 //
 //   - A read is one transaction (read.go) and a pure function that builds a tree from the keys
-//     (node.go).
+//     (node.go). A listing that is not recursive skips large subdirectories (level.go).
 //   - A write reads the path and its ancestors (pathstate.go). A pure function plans the write
 //     (plan.go), and one transaction executes the plan if its preconditions still hold. Otherwise
 //     the transaction returns the new state, and the write is planned again (write.go).

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"io"
+	"iter"
 	"slices"
 	"sort"
 	"strconv"
@@ -23,7 +24,9 @@ const (
 	headerField         = 1  // of any response
 	responsesField      = 3  // of a TxnResponse
 	rangeField          = 1  // of a ResponseOp
+	txnField            = 4  // of a ResponseOp
 	kvsField            = 2  // of a RangeResponse
+	countField          = 4  // of a RangeResponse
 	eventsField         = 11 // of a WatchResponse
 	keyField            = 1  // of a KeyValue
 	createRevisionField = 2  // of a KeyValue
@@ -59,11 +62,11 @@ func (k listedKey) key() []byte {
 	return f.Content.Bytes()
 }
 
-// newListing returns the directory at path p. The argument below is a RangeResponse with the keys that
+// newListing returns the directory at path p. The argument below holds RangeResponses with keys that
 // begin with dirKey(p). Keys that are not valid v2 paths are skipped.
-func newListing(p string, below pbwire.Scattered, recursive bool, now time.Time) (*listing, error) {
+func newListing(p string, below []pbwire.Scattered, recursive bool, now time.Time) (*listing, error) {
 	n := 0
-	for _, err := range below.Fields(kvsField) {
+	for _, err := range keysOf(below) {
 		if err != nil {
 			return nil, err
 		}
@@ -72,7 +75,7 @@ func newListing(p string, below pbwire.Scattered, recursive bool, now time.Time)
 	l := &listing{path: p, recursive: recursive, now: now, keys: make([]listedKey, 0, n)}
 	var previous []byte
 	sorted := true
-	for kv, err := range below.Fields(kvsField) {
+	for kv, err := range keysOf(below) {
 		key, keyErr := first(kv.Content, keyField)
 		created, createdErr := first(kv.Content, createRevisionField)
 		if err := cmp.Or(err, keyErr, createdErr); err != nil {
@@ -89,6 +92,19 @@ func newListing(p string, below pbwire.Scattered, recursive bool, now time.Time)
 		slices.SortStableFunc(l.keys, func(a, b listedKey) int { return compareKeys(a.key(), b.key()) })
 	}
 	return l, nil
+}
+
+// keysOf yields the KeyValues of RangeResponses.
+func keysOf(reads []pbwire.Scattered) iter.Seq2[pbwire.ScatteredField, error] {
+	return func(yield func(pbwire.ScatteredField, error) bool) {
+		for _, read := range reads {
+			for kv, err := range read.Fields(kvsField) {
+				if !yield(kv, err) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // compareKeys orders keys by their segments. Unlike in v3's order, "/a/x" precedes "/a-b".

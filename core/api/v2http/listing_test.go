@@ -56,7 +56,8 @@ func TestListingHasTheBytesOfTheWholeTree(t *testing.T) {
 		}
 
 		var got, want bytes.Buffer
-		l, err := newListing(p, scatter(t, &pb.RangeResponse{Kvs: kvs, Count: 1}, 1+rng.IntN(500)), recursive, now)
+		below := scatter(t, &pb.RangeResponse{Kvs: kvs, Count: 1}, 1+rng.IntN(500))
+		l, err := newListing(p, []pbwire.Scattered{below}, recursive, now)
 		if err == nil {
 			err = l.writeEvent(&got)
 		}
@@ -97,7 +98,7 @@ func TestLargeRepliesAreDecodedOneKeyAtATime(t *testing.T) {
 		}
 	}
 
-	l, err := newListing("/d", below, true, time.Now())
+	l, err := newListing("/d", []pbwire.Scattered{below}, true, time.Now())
 	if err == nil {
 		err = l.writeEvent(writerFunc(func([]byte) { check("a listing") }))
 	}

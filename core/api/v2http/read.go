@@ -1,7 +1,6 @@
 package v2http
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -13,9 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/internal/base/pbwire"
 	"github.com/musterhq/muster/internal/limit/budget"
-	"github.com/musterhq/muster/internal/limit/budget/grpcbudget"
 )
 
 // get reads a node, including its children if it is a directory.
@@ -32,21 +29,15 @@ func (h *Handler) get(ctx context.Context, r *request) (*Event, *pb.ResponseHead
 func (h *Handler) getOnce(ctx context.Context, r *request) (*Event, *pb.ResponseHeader, error) {
 	ctx, cancel := context.WithTimeout(ctx, h.cfg.Timeout)
 	defer cancel()
-	own := &pb.RangeRequest{Key: []byte(r.path), Serializable: !r.quorum}
-	below := &pb.RangeRequest{Key: []byte(dirKey(r.path)), RangeEnd: []byte(dirEnd(r.path)), Serializable: !r.quorum}
-	var reply grpcbudget.Undecoded
-	_, err := h.kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{
-		{Request: &pb.RequestOp_RequestRange{RequestRange: own}},
-		{Request: &pb.RequestOp_RequestRange{RequestRange: below}},
-	}}, callSize, reply.CallOption())
+	n, err := h.readNode(ctx, r)
 	switch {
 	case isRPCError(err, rpctypes.ErrGRPCPermissionDenied):
 		return h.getValue(ctx, r)
 	case err != nil:
 		return nil, nil, err
 	}
-	if event, at, err := parseGet(r, reply.Reply, time.Now()); event != nil || err != nil {
-		return event, at, err
+	if event, err := n.event(r, time.Now()); event != nil || err != nil {
+		return event, n.at, err
 	}
 	s, err := h.readPathState(ctx, r.path, !r.quorum)
 	switch {
@@ -58,36 +49,29 @@ func (h *Handler) getOnce(ctx context.Context, r *request) (*Event, *pb.Response
 	return nil, nil, s.missing()
 }
 
-// parseGet returns the event for the reply to getOnce's transaction, or nil if there is no such node.
-func parseGet(r *request, reply pbwire.Scattered, now time.Time) (*Event, *pb.ResponseHeader, error) {
-	at := new(pb.ResponseHeader)
-	header, err := first(reply, headerField)
-	if err := cmp.Or(err, proto.Unmarshal(header.Content.Bytes(), at)); err != nil {
-		return nil, nil, err
-	}
-	ranges := make([]pbwire.Scattered, 0, 2)
-	for op, err := range reply.Fields(responsesField) {
-		read, readErr := first(op.Content, rangeField)
-		if err := cmp.Or(err, readErr); err != nil {
-			return nil, nil, err
+// event returns the event for the request, or nil if there is no such node.
+func (n nodeRead) event(r *request, now time.Time) (*Event, error) {
+	isDir := r.path == "/"
+	for _, part := range n.below {
+		inside, err := first(part, kvsField)
+		if err != nil {
+			return nil, err
 		}
-		ranges = append(ranges, read.Content)
+		isDir = isDir || inside.Whole.Len() > 0
 	}
 
-	value, valueErr := first(ranges[0], kvsField)
-	inside, insideErr := first(ranges[1], kvsField)
-	switch err := cmp.Or(valueErr, insideErr); {
+	switch value, err := first(n.own, kvsField); {
 	case err != nil:
-		return nil, nil, err
-	case inside.Whole.Len() > 0 || r.path == "/":
-		l, err := newListing(r.path, ranges[1], r.recursive, now)
-		return &Event{Action: "get", listing: l}, at, err
+		return nil, err
+	case isDir:
+		l, err := newListing(r.path, n.below, r.recursive, now)
+		return &Event{Action: "get", listing: l}, err
 	case value.Whole.Len() > 0:
 		var kv mvccpb.KeyValue
 		err := proto.Unmarshal(value.Content.Bytes(), &kv)
-		return &Event{Action: "get", Node: fileNode(&kv, now)}, at, err
+		return &Event{Action: "get", Node: fileNode(&kv, now)}, err
 	}
-	return nil, at, nil
+	return nil, nil
 }
 
 // getValue is like get, for a caller that lacks permission to read the keys below the path.

@@ -1,0 +1,116 @@
+package consul
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/internal/base/onelevel"
+	"github.com/musterhq/muster/internal/protocol/relaylimit"
+	"github.com/musterhq/muster/sdk"
+)
+
+// A detail says what a listing must contain.
+type detail struct {
+	keysOnly bool
+	// separator, if set with keysOnly, lets the newest key of a subfolder stand for all of them.
+	separator string
+}
+
+// searchTimePerKey limits the search for large subfolders to about the time that reading all keys
+// would take. The search is slow if the members are far away, or are etcd, which counts the rest of
+// the range for each page.
+const searchTimePerKey = 2 * time.Microsecond
+
+// readLevel runs a query that has a separator. The reads in the result are in key order, and their
+// counts include the keys that they leave out.
+func (a *API) readLevel(ctx context.Context, q keyQuery) (sdk.TxnResult, error) {
+	spans := q.spans()
+	read := func(ops []sdk.Op) (sdk.TxnResult, error) { return a.cfg.Client.Txn(ctx, sdk.Txn{Then: nestOps(ops)}) }
+	var ops []sdk.Op
+	for _, s := range spans {
+		ops = append(ops, s.op(sdk.OpGet, "", append(q.options(), sdk.WithLimit(onelevel.FirstPage))...))
+	}
+	res, err := read(ops)
+	pages := readsIn(res.Results)
+	if err != nil || !slices.ContainsFunc(pages, func(p *sdk.GetResult) bool { return p.More }) {
+		return res, err
+	}
+
+	ops = nil
+	for i, s := range spans {
+		for _, part := range a.splitSpan(ctx, onelevel.Level{Prefix: q.ranges[0].key, Separator: q.separator}, s, pages[i]) {
+			opts := q.options()
+			if part.InFolder {
+				opts = append(opts, sdk.WithLimit(1), sdk.WithSort(sdk.SortByMod, sdk.Descending))
+			}
+			ops = append(ops, keySpan{part.Key, part.End}.op(sdk.OpGet, "", opts...))
+		}
+	}
+	res, err = read(ops)
+	if err == nil || len(ops) == len(spans) || relaylimit.Rejected(err) || sdk.IsTransient(err) {
+		return res, err
+	}
+	return read(q.ops()) // the parts may exceed the cluster's limits on a request
+}
+
+// splitSpan divides s around its large subfolders. It gets the first page of s.
+func (a *API) splitSpan(ctx context.Context, l onelevel.Level, s keySpan, first *sdk.GetResult) []onelevel.Part {
+	whole := onelevel.Part{Key: s.key, End: s.end}
+	if !first.More {
+		return []onelevel.Part{whole}
+	}
+	until := time.Now().Add(time.Duration(first.Count) * searchTimePerKey)
+	return l.Split(whole, pageOf(first), func(from string, limit int64) (onelevel.Page, bool) {
+		if time.Now().After(until) {
+			return onelevel.Page{}, false
+		}
+		res, err := a.cfg.Client.Get(ctx, from,
+			sdk.WithRange(s.end), sdk.WithLimit(limit), sdk.WithKeysOnly(), sdk.WithSerializable())
+		return pageOf(&res), err == nil // the read of the parts reports an error that lasts
+	})
+}
+
+func pageOf(res *sdk.GetResult) onelevel.Page {
+	page := onelevel.Page{Keys: make([]string, len(res.KVs)), Count: res.Count}
+	for i, kv := range res.KVs {
+		page.Keys[i] = kv.Key
+	}
+	return page
+}
+
+// readsIn returns the reads in results, including those of nested transactions.
+func readsIn(results []sdk.OpResult) (reads []*sdk.GetResult) {
+	for _, r := range results {
+		if r.Txn != nil {
+			reads = append(reads, readsIn(r.Txn.Results)...)
+		} else if r.Get != nil {
+			reads = append(reads, r.Get)
+		}
+	}
+	return reads
+}
+
+// pairs returns the existing keys of s in order, and their number. If the query has a separator, the
+// pairs have only a key and its ModifyIndex, and leave out most keys of large subfolders.
+func (s keySnapshot) pairs() (pairs []pair, count int) {
+	size := len(s.keys)
+	for _, read := range s.level {
+		size += len(read.KVs)
+	}
+	pairs = make([]pair, 0, size)
+
+	for _, read := range s.level {
+		for _, kv := range read.KVs {
+			pairs = append(pairs, pair{Key: kv.Key, ModifyIndex: kv.ModRevision + s.offset})
+		}
+		count += int(read.Count)
+	}
+	for _, key := range s.sortedKeys() {
+		if e := s.keys[key]; e.exists() {
+			pairs = append(pairs, e.pair(key, s.offset))
+			count++
+		}
+	}
+	return pairs, count
+}

@@ -8,7 +8,9 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/api/v2http"
+	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/node"
+	"github.com/musterhq/muster/internal/base/onelevel"
 )
 
 // mountV2 serves etcd's v2 API.
@@ -27,8 +29,18 @@ func (s *Server) mountV2() error {
 	s.internalConns = append(s.internalConns, own)
 	return v2http.New(v2http.Config{
 		Conn: conn, Own: own, ClusterID: s.node.ClusterID(),
-		Status: s.statusV2, Followers: &s.followers,
+		Status: s.statusV2, Followers: &s.followers, Peek: s.peekKeys,
 	}).Register(s.router.Mount)
+}
+
+func (s *Server) peekKeys(key, end string, limit int64) onelevel.Page {
+	// A read of the current revision in key order cannot fail.
+	res, _ := s.node.View().KV.Range(mvcc.RangeOptions{Key: []byte(key), End: []byte(end), Limit: limit})
+	page := onelevel.Page{Keys: make([]string, len(res.KVs)), Count: res.Count}
+	for i, r := range res.KVs {
+		page.Keys[i] = string(r.Key())
+	}
+	return page
 }
 
 func (s *Server) statusV2() v2http.Status {

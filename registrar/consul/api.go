@@ -83,6 +83,7 @@ type API struct {
 	// different times.
 	keyNumbers   numbering
 	rangeIndexes rangeIndexes
+	flatFolders  flatFolders
 	freeSlots    atomic.Int64 // maxRequests minus the requests in flight
 	users        userRequests
 

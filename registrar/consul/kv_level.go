@@ -2,7 +2,8 @@ package consul
 
 import (
 	"context"
-	"slices"
+	"hash/maphash"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/internal/base/onelevel"
@@ -17,38 +18,73 @@ type detail struct {
 	separator string
 }
 
-// searchTimePerKey limits the search for large subfolders to about the time that reading all keys
-// would take. The search is slow if the members are far away, or are etcd, which counts the rest of
-// the range for each page.
-const searchTimePerKey = 2 * time.Microsecond
+const (
+	// firstPage is the number of keys that a listing with a separator reads first.
+	firstPage = 512
+	// requestCost is the number of keys that take as long to read as one more request to a member.
+	requestCost = 256
+	// searchTimePerKey limits the search for large subfolders to about the time that reading all keys
+	// would take. The search is slow if the members are far away, or are etcd, which counts the rest
+	// of the range for each page.
+	searchTimePerKey = 2 * time.Microsecond
+)
+
+// flatFolders remembers the sizes of recently listed folders that have no large subfolder, so that
+// their next listing takes one request. An entry holds half a level's hash, and the size.
+type flatFolders [256]atomic.Uint64
+
+// size returns the number of keys that l had, or 0 if that is unknown.
+func (f *flatFolders) size(l onelevel.Level) int64 {
+	hash := maphash.Comparable(rangeSeed, l)
+	if entry := f[uint8(hash)].Load(); entry>>32 == hash>>32 {
+		return int64(uint32(entry))
+	}
+	return 0
+}
+
+func (f *flatFolders) setSize(l onelevel.Level, keys int64) {
+	hash := maphash.Comparable(rangeSeed, l)
+	f[uint8(hash)].Store(hash>>32<<32 | uint64(uint32(keys)))
+}
 
 // readLevel runs a query that has a separator. The reads in the result are in key order, and their
 // counts include the keys that they leave out.
 func (a *API) readLevel(ctx context.Context, q keyQuery) (sdk.TxnResult, error) {
-	spans := q.spans()
+	level := onelevel.Level{Prefix: q.ranges[0].key, Separator: q.separator, RequestCost: requestCost}
 	read := func(ops []sdk.Op) (sdk.TxnResult, error) { return a.cfg.Client.Txn(ctx, sdk.Txn{Then: nestOps(ops)}) }
+	spans, limit := q.spans(), firstPage+a.flatFolders.size(level)
 	var ops []sdk.Op
 	for _, s := range spans {
-		ops = append(ops, s.op(sdk.OpGet, "", append(q.options(), sdk.WithLimit(onelevel.FirstPage))...))
+		ops = append(ops, s.op(sdk.OpGet, "", append(q.options(), sdk.WithLimit(limit))...))
 	}
 	res, err := read(ops)
-	pages := readsIn(res.Results)
-	if err != nil || !slices.ContainsFunc(pages, func(p *sdk.GetResult) bool { return p.More }) {
+	if err != nil {
 		return res, err
 	}
 
 	ops = nil
-	for i, s := range spans {
-		for _, part := range a.splitSpan(ctx, onelevel.Level{Prefix: q.ranges[0].key, Separator: q.separator}, s, pages[i]) {
+	keys, more, flat := int64(0), false, true
+	for i, page := range readsIn(res.Results) {
+		keys, more = keys+page.Count, more || page.More
+		for _, part := range a.splitSpan(ctx, level, spans[i], page) {
 			opts := q.options()
 			if part.InFolder {
-				opts = append(opts, sdk.WithLimit(1), sdk.WithSort(sdk.SortByMod, sdk.Descending))
+				opts, flat = append(opts, sdk.WithLimit(1), sdk.WithSort(sdk.SortByMod, sdk.Descending)), false
 			}
 			ops = append(ops, keySpan{part.Key, part.End}.op(sdk.OpGet, "", opts...))
 		}
 	}
+	if flat && keys > firstPage {
+		a.flatFolders.setSize(level, keys)
+	} else if limit > firstPage {
+		a.flatFolders.setSize(level, 0)
+	}
+	if !more {
+		return res, nil
+	}
+
 	res, err = read(ops)
-	if err == nil || len(ops) == len(spans) || relaylimit.Rejected(err) || sdk.IsTransient(err) {
+	if err == nil || flat || relaylimit.Rejected(err) || sdk.IsTransient(err) {
 		return res, err
 	}
 	return read(q.ops()) // the parts may exceed the cluster's limits on a request
@@ -57,7 +93,7 @@ func (a *API) readLevel(ctx context.Context, q keyQuery) (sdk.TxnResult, error) 
 // splitSpan divides s around its large subfolders. It gets the first page of s.
 func (a *API) splitSpan(ctx context.Context, l onelevel.Level, s keySpan, first *sdk.GetResult) []onelevel.Part {
 	whole := onelevel.Part{Key: s.key, End: s.end}
-	if !first.More {
+	if first.Count <= firstPage {
 		return []onelevel.Part{whole}
 	}
 	until := time.Now().Add(time.Duration(first.Count) * searchTimePerKey)

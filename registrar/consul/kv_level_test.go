@@ -52,6 +52,13 @@ func TestOneLevelHasTheNamesAndTheIndexOfAllKeys(t *testing.T) {
 		check("app/", "1/", 3000)
 		check("app/0001/", "/", 1600)
 
+		// A folder that was flat is read at once, until it has a large subfolder.
+		fillFolders(r.T, r.direct, "flat/", 600, 1)
+		check("flat/", "/", 600)
+		fillFolders(r.T, r.direct, "flat/", 1, 300)
+		check("flat/", "/", 900)
+		check("flat/", "/", 601)
+
 		for _, change := range []string{"PUT kv/app/0002/000300 2", "DELETE kv/app/0000/000300"} {
 			q := r.watch("kv/app/?keys&separator=/&")
 			r.do("PUT kv/b 2")

@@ -16,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/base/onelevel"
 	"github.com/musterhq/muster/internal/base/simbug"
 )
 
@@ -26,6 +27,9 @@ type Config struct {
 	Conn grpc.ClientConnInterface
 	// Own is a connection with the server's identity, which may read all keys under "/".
 	Own grpc.ClientConnInterface
+	// Peek, if not nil, returns up to limit keys of a range in the member's own store. They only show
+	// a listing which subdirectories to skip, and never reach a response.
+	Peek func(key, end string, limit int64) onelevel.Page
 	// ClusterID is sent in the X-Etcd-Cluster-Id header.
 	ClusterID uint64
 	// Status returns the member's current status.

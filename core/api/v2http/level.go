@@ -3,7 +3,6 @@ package v2http
 import (
 	"cmp"
 	"context"
-	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
@@ -24,92 +23,54 @@ type nodeRead struct {
 // readNode reads a path and the keys below it. Unless the request is recursive, the oldest key of a
 // large subdirectory stands for its contents, because the listing shows only that key's index.
 func (h *Handler) readNode(ctx context.Context, r *request) (nodeRead, error) {
-	whole := []onelevel.Part{{Key: dirKey(r.path), End: dirEnd(r.path)}}
-	if r.recursive {
-		return h.readParts(ctx, r, whole, 0)
-	}
-	n, err := h.readParts(ctx, r, whole, onelevel.FirstPage)
-	if err != nil {
-		return n, err
-	}
-	if count, err := first(n.below[0], countField); err != nil || count.Uint <= onelevel.FirstPage {
-		return n, err
-	}
-
-	parts, err := h.splitDir(ctx, whole[0], n.below[0])
-	if err != nil {
-		return n, err
-	}
-	for len(parts) > 1 {
-		if n, err = h.readParts(ctx, r, parts, 0); err != nil {
-			break // the parts may exceed the cluster's limits on a request
-		}
-		if !dropInvalidOldest(parts, n.below) {
-			return n, nil
+	whole := onelevel.Part{Key: dirKey(r.path), End: dirEnd(r.path)}
+	if !r.recursive && h.cfg.Peek != nil {
+		for parts := h.splitDir(whole); len(parts) > 1; {
+			n, err := h.readParts(ctx, r, parts)
+			if err != nil {
+				break // the parts may exceed the cluster's limits on a request
+			}
+			if !dropInvalidOldest(parts, n.below) {
+				return n, nil
+			}
 		}
 	}
-	return h.readParts(ctx, r, whole, 0)
+	return h.readParts(ctx, r, []onelevel.Part{whole})
 }
 
-// splitDir divides a directory around its large subdirectories. It gets the first page of whole.
-func (h *Handler) splitDir(ctx context.Context, whole onelevel.Part, firstPage pbwire.Scattered) ([]onelevel.Part, error) {
-	page, err := pageOf(firstPage)
-	if err != nil {
-		return nil, err
-	}
-	next := func(from string, limit int64) (onelevel.Page, bool) {
-		var reply grpcbudget.Undecoded
-		_, err := h.kv.Range(ctx, &pb.RangeRequest{
-			Key: []byte(from), RangeEnd: []byte(whole.End), Limit: limit, KeysOnly: true, Serializable: true,
-		}, callSize, reply.CallOption())
-		page, pageErr := pageOf(reply.Reply)
-		return page, cmp.Or(err, pageErr) == nil // the read of the parts reports an error that lasts
-	}
-	return onelevel.Level{Prefix: whole.Key, Separator: "/"}.Split(whole, page, next), nil
-}
-
-// pageOf returns the keys of an encoded RangeResponse.
-func pageOf(read pbwire.Scattered) (page onelevel.Page, _ error) {
-	for kv, err := range read.Fields(kvsField) {
-		key, keyErr := first(kv.Content, keyField)
-		if err := cmp.Or(err, keyErr); err != nil {
-			return page, err
-		}
-		page.Keys = append(page.Keys, string(key.Content.Bytes()))
-	}
-	count, err := first(read, countField)
-	page.Count = int64(count.Uint)
-	return page, err
+// splitDir divides a directory around its large subdirectories.
+func (h *Handler) splitDir(whole onelevel.Part) []onelevel.Part {
+	const firstPage, peekCost = 64, 4
+	next := func(from string, limit int64) (onelevel.Page, bool) { return h.cfg.Peek(from, whole.End, limit), true }
+	level := onelevel.Level{Prefix: whole.Key, Separator: "/", RequestCost: peekCost}
+	return level.Split(whole, h.cfg.Peek(whole.Key, whole.End, firstPage), next)
 }
 
 // dropInvalidOldest marks a subdirectory to be read in full if its oldest key is not a valid path,
 // and so does not count. It reports whether there is such a subdirectory.
 func dropInvalidOldest(parts []onelevel.Part, reads []pbwire.Scattered) (dropped bool) {
-	isInvalid := func(key string) bool {
-		_, _, ok := pathOf([]byte(key))
-		return !ok
-	}
 	for i, part := range parts {
 		if !part.InFolder {
 			continue
 		}
-		if oldest, err := pageOf(reads[i]); err != nil || slices.ContainsFunc(oldest.Keys, isInvalid) {
+		oldest, _ := first(reads[i], kvsField) // newListing reports a malformed reply
+		key, _ := first(oldest.Content, keyField)
+		if _, _, ok := pathOf(key.Content.Bytes()); !ok {
 			parts[i].InFolder, dropped = false, true
 		}
 	}
 	return dropped
 }
 
-// readParts reads a path and the parts of its directory in one transaction. limit, unless it is 0,
-// limits the keys of each part.
-func (h *Handler) readParts(ctx context.Context, r *request, parts []onelevel.Part, limit int64) (nodeRead, error) {
+// readParts reads a path and the parts of its directory in one transaction.
+func (h *Handler) readParts(ctx context.Context, r *request, parts []onelevel.Part) (nodeRead, error) {
 	op := func(read *pb.RangeRequest) *pb.RequestOp {
 		read.Serializable = !r.quorum
 		return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: read}}
 	}
 	ops := []*pb.RequestOp{op(&pb.RangeRequest{Key: []byte(r.path)})}
 	for _, part := range parts {
-		read := &pb.RangeRequest{Key: []byte(part.Key), RangeEnd: []byte(part.End), Limit: limit}
+		read := &pb.RangeRequest{Key: []byte(part.Key), RangeEnd: []byte(part.End)}
 		if part.InFolder {
 			read.Limit, read.KeysOnly = 1, true
 			read.SortTarget, read.SortOrder = pb.RangeRequest_CREATE, pb.RangeRequest_ASCEND

@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/api/v2http"
+	"github.com/musterhq/muster/internal/base/onelevel"
 	"github.com/musterhq/muster/internal/testutil/must"
 )
 
@@ -34,6 +35,15 @@ func keysIn(dir string, folders, keys int) (all []string) {
 		all = append(all, fmt.Sprintf("%s/%04d/%06d", dir, i%folders, i/folders))
 	}
 	return all
+}
+
+func (s *scripted) peek(key, end string, limit int64) onelevel.Page {
+	resp := must.Get(s.kv().Range(s.Context(), &pb.RangeRequest{Key: []byte(key), RangeEnd: []byte(end), Limit: limit}))
+	page := onelevel.Page{Count: resp.Count}
+	for _, kv := range resp.Kvs {
+		page.Keys = append(page.Keys, string(kv.Key))
+	}
+	return page
 }
 
 func TestAListingSkipsSubdirectoriesAndEqualsTheTopOfARecursiveOne(t *testing.T) {

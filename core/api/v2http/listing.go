@@ -26,7 +26,6 @@ const (
 	rangeField          = 1  // of a ResponseOp
 	txnField            = 4  // of a ResponseOp
 	kvsField            = 2  // of a RangeResponse
-	countField          = 4  // of a RangeResponse
 	eventsField         = 11 // of a WatchResponse
 	keyField            = 1  // of a KeyValue
 	createRevisionField = 2  // of a KeyValue

@@ -48,7 +48,9 @@ func withScript(t *testing.T, test func(*scripted)) {
 		}
 		defer conn.Close()
 		s := &scripted{T: t, ClientConn: conn}
-		h := v2http.New(v2http.Config{Conn: s, Own: conn, Status: func() v2http.Status { return v2http.Status{} }})
+		h := v2http.New(v2http.Config{
+			Conn: s, Own: conn, Peek: s.peek, Status: func() v2http.Status { return v2http.Status{} },
+		})
 		must.Do(s, h.Register(func(pattern string, h http.Handler) error { s.mux.Handle(pattern, h); return nil }))
 		test(s)
 	})

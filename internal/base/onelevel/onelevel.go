@@ -15,14 +15,9 @@ import (
 )
 
 const (
-	// FirstPage is the number of keys to read first. A range with no more keys needs no plan.
-	FirstPage = 512
-
 	minPage    = 4    // keys in the page that follows a subfolder
 	minFolder  = 32   // keys that make a subfolder worth a part of its own
 	maxFolders = 4096 // in one plan
-	// requestCost is the number of keys that take as long to read as one more request.
-	requestCost = 256
 	// wasteShare limits a search that finds nothing to this fraction of the cost of a full read.
 	wasteShare = 32
 )
@@ -45,7 +40,11 @@ const noEnd = "\x00"
 
 // A Level describes a listing. A subfolder's name is Prefix, followed by the rest of a key up to and
 // including the first Separator, which must not be empty.
-type Level struct{ Prefix, Separator string }
+type Level struct {
+	Prefix, Separator string
+	// RequestCost is the number of keys that take as long to read as one more page takes to request.
+	RequestCost int64
+}
 
 // folderOf returns the subfolder that holds key, or "".
 func (l Level) folderOf(key string) string {
@@ -70,7 +69,7 @@ func (l Level) Split(whole Part, page Page, next func(from string, limit int64) 
 		}
 
 		// A subfolder that looks large is worth one request more than the credit allows.
-		cost, promising := requestCost+limit, read >= minFolder && s.credit >= 0
+		cost, promising := l.RequestCost+limit, read >= minFolder && s.credit >= 0
 		more := unread > 0 && from != whole.End && len(s.parts) < 2*maxFolders && (s.credit >= cost || promising)
 		if more {
 			page, more = next(from, limit)

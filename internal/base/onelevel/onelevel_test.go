@@ -19,13 +19,15 @@ func within(keys []string, p Part) []string {
 
 // split returns the parts, and the cost in keys of finding and reading them.
 func split(l Level, whole Part, keys []string) (parts []Part, cost int) {
+	const requestCost, firstPage = 256, 512
+	l.RequestCost = requestCost
 	read := func(from string, limit int64) (Page, bool) {
 		rest := within(keys, Part{Key: from, End: whole.End})
 		page := Page{rest[:min(len(rest), int(limit))], int64(len(rest))}
 		cost += requestCost + len(page.Keys)
 		return page, true
 	}
-	first, _ := read(whole.Key, FirstPage)
+	first, _ := read(whole.Key, firstPage)
 	parts = l.Split(whole, first, read)
 	for _, p := range parts {
 		if cost++; !p.InFolder {
@@ -90,7 +92,7 @@ func TestTheCostFollowsTheEntries(t *testing.T) {
 		for i := range c.folders * c.each {
 			keys = append(keys, fmt.Sprintf("/b%06d/%06d", i/c.each, i))
 		}
-		if _, cost := split(Level{"/", "/"}, Part{Key: "/", End: "0"}, keys); cost > c.most {
+		if _, cost := split(Level{Prefix: "/", Separator: "/"}, Part{Key: "/", End: "0"}, keys); cost > c.most {
 			t.Errorf("%+v: the cost is %d", c, cost)
 		}
 	}

@@ -3,6 +3,7 @@ package consul
 import (
 	"context"
 	"hash/maphash"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -62,18 +63,13 @@ func (a *API) readLevel(ctx context.Context, q keyQuery) (sdk.TxnResult, error) 
 		return res, err
 	}
 
-	ops = nil
-	keys, more, flat := int64(0), false, true
+	var parts []onelevel.Part
+	keys, more := int64(0), false
 	for i, page := range readsIn(res.Results) {
 		keys, more = keys+page.Count, more || page.More
-		for _, part := range a.splitSpan(ctx, level, spans[i], page) {
-			opts := q.options()
-			if part.InFolder {
-				opts, flat = append(opts, sdk.WithLimit(1), sdk.WithSort(sdk.SortByMod, sdk.Descending)), false
-			}
-			ops = append(ops, keySpan{part.Key, part.End}.op(sdk.OpGet, "", opts...))
-		}
+		parts = append(parts, a.splitSpan(ctx, level, spans[i], page)...)
 	}
+	flat := !slices.ContainsFunc(parts, func(p onelevel.Part) bool { return p.InFolder })
 	if flat && keys > firstPage {
 		a.flatFolders.setSize(level, keys)
 	} else if limit > firstPage {
@@ -83,11 +79,34 @@ func (a *API) readLevel(ctx context.Context, q keyQuery) (sdk.TxnResult, error) 
 		return res, nil
 	}
 
-	res, err = read(ops)
+	res, err = a.readParts(ctx, q, parts)
 	if err == nil || flat || relaylimit.Rejected(err) || sdk.IsTransient(err) {
 		return res, err
 	}
-	return read(q.ops()) // the parts may exceed the cluster's limits on a request
+	return read(q.ops()) // the parts may exceed the cluster's limits, or their revision may be compacted
+}
+
+// readParts reads parts at one revision. It reads only the newest key of a subfolder.
+func (a *API) readParts(ctx context.Context, q keyQuery, parts []onelevel.Part) (all sdk.TxnResult, _ error) {
+	for chunk := range slices.Chunk(parts, onelevel.PartsPerTxn) {
+		ops := make([]sdk.Op, len(chunk))
+		for i, part := range chunk {
+			opts := append(q.options(), sdk.WithRev(all.Header.Revision))
+			if part.InFolder {
+				opts = append(opts, sdk.WithLimit(1), sdk.WithSort(sdk.SortByMod, sdk.Descending))
+			}
+			ops[i] = keySpan{part.Key, part.End}.op(sdk.OpGet, "", opts...)
+		}
+		res, err := a.cfg.Client.Txn(ctx, sdk.Txn{Then: nestOps(ops)})
+		if err != nil {
+			return all, err
+		}
+		if all.Results == nil {
+			all.Header = res.Header
+		}
+		all.Results = append(all.Results, res.Results...)
+	}
+	return all, nil
 }
 
 // splitSpan divides s around its large subfolders. It gets the first page of s.

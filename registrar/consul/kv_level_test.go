@@ -52,6 +52,10 @@ func TestOneLevelHasTheNamesAndTheIndexOfAllKeys(t *testing.T) {
 		check("app/", "1/", 3000)
 		check("app/0001/", "/", 1600)
 
+		// These subfolders need two transactions.
+		fillFolders(r.T, r.direct, "many/", 200, 260)
+		check("many/", "/", 200)
+
 		// A folder that was flat is read at once, until it has a large subfolder.
 		fillFolders(r.T, r.direct, "flat/", 600, 1)
 		check("flat/", "/", 600)

@@ -3,6 +3,7 @@ package v2http
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
@@ -28,7 +29,7 @@ func (h *Handler) readNode(ctx context.Context, r *request) (nodeRead, error) {
 		for parts := h.splitDir(whole); len(parts) > 1; {
 			n, err := h.readParts(ctx, r, parts)
 			if err != nil {
-				break // the parts may exceed the cluster's limits on a request
+				break // the parts may exceed the cluster's limits, or their revision may be compacted
 			}
 			if !dropInvalidOldest(parts, n.below) {
 				return n, nil
@@ -62,36 +63,50 @@ func dropInvalidOldest(parts []onelevel.Part, reads []pbwire.Scattered) (dropped
 	return dropped
 }
 
-// readParts reads a path and the parts of its directory in one transaction.
-func (h *Handler) readParts(ctx context.Context, r *request, parts []onelevel.Part) (nodeRead, error) {
-	op := func(read *pb.RangeRequest) *pb.RequestOp {
-		read.Serializable = !r.quorum
-		return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: read}}
-	}
-	ops := []*pb.RequestOp{op(&pb.RangeRequest{Key: []byte(r.path)})}
+// readParts reads a path and the parts of its directory at one revision.
+func (h *Handler) readParts(ctx context.Context, r *request, parts []onelevel.Part) (n nodeRead, _ error) {
+	reads := []*pb.RangeRequest{{Key: []byte(r.path)}}
 	for _, part := range parts {
 		read := &pb.RangeRequest{Key: []byte(part.Key), RangeEnd: []byte(part.End)}
 		if part.InFolder {
 			read.Limit, read.KeysOnly = 1, true
 			read.SortTarget, read.SortOrder = pb.RangeRequest_CREATE, pb.RangeRequest_ASCEND
 		}
-		ops = append(ops, op(read))
+		reads = append(reads, read)
 	}
-	ops = txnnest.Nest(ops, func(group []*pb.RequestOp) *pb.RequestOp {
-		return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Success: group}}}
-	})
 
-	var reply grpcbudget.Undecoded
-	if _, err := h.kv.Txn(ctx, &pb.TxnRequest{Success: ops}, callSize, reply.CallOption()); err != nil {
-		return nodeRead{}, err
+	var ranges []pbwire.Scattered
+	for chunk := range slices.Chunk(reads, onelevel.PartsPerTxn) {
+		var reply grpcbudget.Undecoded
+		_, err := h.kv.Txn(ctx, readTxn(chunk, n.at.GetRevision(), !r.quorum), callSize, reply.CallOption())
+		if err != nil {
+			return n, err
+		}
+		if ranges, err = appendRanges(ranges, reply.Reply); err != nil {
+			return n, err
+		}
+		if n.at == nil {
+			n.at = new(pb.ResponseHeader)
+			header, err := first(reply.Reply, headerField)
+			if err := cmp.Or(err, proto.Unmarshal(header.Content.Bytes(), n.at)); err != nil {
+				return n, err
+			}
+		}
 	}
-	at := new(pb.ResponseHeader)
-	header, headerErr := first(reply.Reply, headerField)
-	ranges, err := appendRanges(nil, reply.Reply)
-	if err := cmp.Or(headerErr, err, proto.Unmarshal(header.Content.Bytes(), at)); err != nil {
-		return nodeRead{}, err
+	n.own, n.below = ranges[0], ranges[1:]
+	return n, nil
+}
+
+// readTxn returns the transaction that makes the reads at a revision, or at the current one for 0.
+func readTxn(reads []*pb.RangeRequest, revision int64, serializable bool) *pb.TxnRequest {
+	ops := make([]*pb.RequestOp, len(reads))
+	for i, read := range reads {
+		read.Revision, read.Serializable = revision, serializable
+		ops[i] = &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: read}}
 	}
-	return nodeRead{at, ranges[0], ranges[1:]}, nil
+	return &pb.TxnRequest{Success: txnnest.Nest(ops, func(group []*pb.RequestOp) *pb.RequestOp {
+		return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Success: group}}}
+	})}
 }
 
 // appendRanges appends the RangeResponses in a TxnResponse, including those of nested transactions.

@@ -87,6 +87,24 @@ func TestAListingSkipsSubdirectoriesAndEqualsTheTopOfARecursiveOne(t *testing.T)
 	})
 }
 
+func TestAListingOfManySubdirectoriesShowsOneRevision(t *testing.T) {
+	withScript(t, func(s *scripted) {
+		putAll(s, s.kv(), keysIn("/d", 200, 64))
+		want, txns := s.ask("GET keys/d"), 0
+		s.before = func(request any) error {
+			if _, ok := request.(*pb.TxnRequest); ok {
+				if txns++; txns == 2 {
+					putAll(s, s.kv(), []string{"/d/0000-late", "/d/0199-late"})
+				}
+			}
+			return nil
+		}
+		if got := s.ask("GET keys/d"); got != want || txns != 2 {
+			s.Errorf("%d transactions listed %s", txns, got)
+		}
+	})
+}
+
 // sortedReads counts the reads of a directory's oldest key.
 func sortedReads(txn *pb.TxnRequest) (n int) {
 	for _, op := range txn.GetSuccess() {

@@ -19,7 +19,7 @@ func clean(p string) string { return path.Clean("/" + p) }
 // false if the key is not a valid v2 path.
 func pathOf(key []byte) (p string, dir, ok bool) {
 	p, dir = strings.CutSuffix(string(key), "/")
-	return p, dir, p != "" && !tooDeep(p) && utf8.ValidString(p) && path.Clean("/"+p) == p
+	return p, dir, p != "" && !tooDeep(p) && utf8.ValidString(p) && p[0] == '/' && path.Clean(p) == p
 }
 
 // dirKey returns the marker key of directory p, which is also the prefix of all keys in it.

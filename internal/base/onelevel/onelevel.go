@@ -5,7 +5,9 @@
 // to subfolder at one revision. [Split] therefore only looks for the large subfolders, and divides
 // the range around them. The caller then reads all parts in one transaction, and asks for just one
 // key of each subfolder. The parts cover the whole range, so the result is exact even if the keys
-// have changed since.
+// have changed since. If there are more than [PartsPerTxn] parts, further transactions read at the
+// revision of the first. If that is no longer current, the member examines their keys, but still
+// sends only one of each subfolder.
 package onelevel
 
 import (
@@ -14,10 +16,13 @@ import (
 	"github.com/musterhq/muster/internal/base/interval"
 )
 
+// PartsPerTxn is the number of ranges that a member accepts in one transaction by default.
+const PartsPerTxn = 3 * 128
+
 const (
-	minPage    = 4    // keys in the page that follows a subfolder
-	minFolder  = 32   // keys that make a subfolder worth a part of its own
-	maxFolders = 4096 // in one plan
+	minPage    = 4       // keys in the page that follows a subfolder
+	minFolder  = 32      // keys that make a subfolder worth a part of its own
+	maxFolders = 1 << 16 // in one plan
 	// wasteShare limits a search that finds nothing to this fraction of the cost of a full read.
 	wasteShare = 32
 )

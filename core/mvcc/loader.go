@@ -273,7 +273,9 @@ func (t *tree) build(h *history, items []sortItem) {
 		var up []*node
 		var upSeps []string
 		for i := range evenSpans(len(level), fill) {
-			nd := &node{epoch: t.epoch, children: new(branch), n: uint32(i.hi - i.lo), seps: slices.Clone(seps[i.lo:i.hi])}
+			nd := &node{
+				epoch: t.epoch, children: new(branch), n: uint32(i.hi - i.lo), seps: slices.Clone(seps[i.lo:i.hi]),
+			}
 			for k, child := range level[i.lo:i.hi] {
 				nd.children.nodes[k], nd.refs[k] = child, child.countLive()
 			}

@@ -41,7 +41,8 @@ func TestOneLevelHasTheNamesAndTheIndexOfAllKeys(t *testing.T) {
 			all := must.Have(a.list(ctx, k, detail{keysOnly: true}, false))(r.T)
 			got := must.Have(a.list(ctx, k, detail{true, separator}, false))(r.T)
 			names, want := keyNames(got.pairs, prefix, separator), keyNames(all.pairs, prefix, separator)
-			if !slices.Equal(names, want) || got.content != all.content || got.index != all.index || len(got.pairs) > maxRead {
+			same := slices.Equal(names, want) && got.content == all.content && got.index == all.index
+			if !same || len(got.pairs) > maxRead {
 				r.Errorf("%q by %q: got %.10q and %+v from %d keys, want %.10q and %+v",
 					prefix, separator, names, got.content, len(got.pairs), want, all.content)
 			}
@@ -77,7 +78,8 @@ func TestOneLevelHasTheNamesAndTheIndexOfAllKeys(t *testing.T) {
 		r.actAs("app")
 		check("app/", "/", 110)
 
-		must.Have(r.member.Propose(r.Context(), machine.SetSettings, machine.Settings{MaxTxnOps: 3}.Encode(), "", 0))(r.T)
+		limits := machine.Settings{MaxTxnOps: 3}
+		must.Have(r.member.Propose(r.Context(), machine.SetSettings, limits.Encode(), "", 0))(r.T)
 		check("app/", "/", 3000)
 	})
 }

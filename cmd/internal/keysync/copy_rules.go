@@ -124,7 +124,8 @@ func recipeOf(key string, value []byte) recipe {
 func (r recipe) contains(key string) bool { return r.folder != "" && strings.HasPrefix(key, r.folder) }
 
 func (r recipe) refuse(key string) error {
-	return refuse(ErrProtected, "%s is part of the %s %s", Display(key), r.kind, Display(strings.TrimSuffix(r.folder, "/")))
+	name := strings.TrimSuffix(r.folder, "/")
+	return refuse(ErrProtected, "%s is part of the %s %s", Display(key), r.kind, Display(name))
 }
 
 // copyRules decides what a copy does with each key. It must get the keys in order.
@@ -200,7 +201,8 @@ func checkUnprotected(l *listing, key string, value []byte, e *entry) error {
 	case e != nil && e.held:
 		return refuse(ErrProtected, "a Consul session holds %s", Display(key))
 	case l.expiringDir(key) != "":
-		return refuse(ErrProtected, "%s is in the v2 directory %s, which has a TTL", Display(key), Display(l.expiringDir(key)))
+		return refuse(ErrProtected, "%s is in the v2 directory %s, which has a TTL",
+			Display(key), Display(l.expiringDir(key)))
 	}
 	return nil
 }

@@ -223,7 +223,8 @@ func TestAMoveCarriesConsulsFlags(t *testing.T) {
 			t.Errorf("got %v for a move that loses the flags", err)
 		}
 		for range 2 {
-			if res := r.copy(Copy{From: "b/1", To: "/d"}); len(res.Warnings) != 1 || res.Warnings[0].Kind != FlagsDropped {
+			res := r.copy(Copy{From: "b/1", To: "/d"})
+			if len(res.Warnings) != 1 || res.Warnings[0].Kind != FlagsDropped {
 				t.Errorf("the warnings are %+v", res.Warnings)
 			}
 		}

@@ -108,7 +108,8 @@ func TestAListingOfManySubdirectoriesShowsOneRevision(t *testing.T) {
 // sortedReads counts the reads of a directory's oldest key.
 func sortedReads(txn *pb.TxnRequest) (n int) {
 	for _, op := range txn.GetSuccess() {
-		if n += sortedReads(op.GetRequestTxn()); op.GetRequestRange().GetSortTarget() == pb.RangeRequest_CREATE {
+		n += sortedReads(op.GetRequestTxn())
+		if op.GetRequestRange().GetSortTarget() == pb.RangeRequest_CREATE {
 			n++
 		}
 	}

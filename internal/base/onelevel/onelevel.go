@@ -88,7 +88,8 @@ func (l Level) Split(whole Part, page Page, next func(from string, limit int64) 
 
 		skipped := max(0, unread-page.Count)
 		s.credit -= cost
-		if limit *= 2; last != "" && read+skipped >= minFolder {
+		limit *= 2
+		if last != "" && read+skipped >= minFolder {
 			s.add(last, read+skipped)
 			limit = minPage
 		}

@@ -30,7 +30,8 @@ func split(l Level, whole Part, keys []string) (parts []Part, cost int) {
 	first, _ := read(whole.Key, firstPage)
 	parts = l.Split(whole, first, read)
 	for _, p := range parts {
-		if cost++; !p.InFolder {
+		cost++
+		if !p.InFolder {
 			cost += len(within(keys, p))
 		}
 	}
@@ -63,7 +64,9 @@ func TestThePartsCoverTheRangeAndKeepSubfoldersApart(t *testing.T) {
 		at := whole.Key
 		for _, p := range parts {
 			inside := within(keys, p)
-			outside := func(key string) bool { return l.folderOf(key) != l.folderOf(inside[0]) || l.folderOf(key) == "" }
+			outside := func(key string) bool {
+				return l.folderOf(key) != l.folderOf(inside[0]) || l.folderOf(key) == ""
+			}
 			if p.Key != at || (p.InFolder && slices.ContainsFunc(inside, outside)) {
 				t.Fatalf("seed %d: the part %#v follows %q", seed, p, at)
 			}

@@ -122,8 +122,8 @@ func (r copyResult) failure(err error) error {
 		hint += "; add --overwrite to replace existing keys"
 	case errors.Is(err, sdk.ErrPermissionDenied):
 		hint += "; " + permissionRemedy
-	case errors.Is(err, keysync.ErrNoSource), errors.Is(err, keysync.ErrProtected), errors.Is(err, keysync.ErrValueTooLarge),
-		errors.Is(err, sdk.ErrQuotaExceeded), errors.Is(err, sdk.ErrNoSpace):
+	case errors.Is(err, keysync.ErrNoSource), errors.Is(err, keysync.ErrProtected),
+		errors.Is(err, keysync.ErrValueTooLarge), errors.Is(err, sdk.ErrQuotaExceeded), errors.Is(err, sdk.ErrNoSpace):
 	default:
 		return err
 	}

@@ -51,6 +51,8 @@ func subcommands() []subcommand {
 		{groupKV, "get", getCommand},
 		{groupKV, "put", putCommand},
 		{groupKV, "del", delCommand},
+		{groupKV, "cp", cpCommand},
+		{groupKV, "mv", mvCommand},
 		{groupKV, "ls", lsCommand},
 		{groupKV, "edit", editCommand},
 		{groupKV, "txn", txnCommand},

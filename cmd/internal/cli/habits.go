@@ -110,6 +110,8 @@ var flagHabits = map[string]struct{ flag, example string }{
 	"r":         {"prefix", keyPrefix},
 	"recurse":   {"prefix", keyPrefix},
 	"recursive": {"prefix", keyPrefix},
+	"f":         {"overwrite", "--overwrite"},
+	"force":     {"overwrite", "--overwrite"},
 	"server":    {"endpoints", "--endpoints"},
 	"host":      {"endpoints", "--endpoints"},
 	"http-addr": {"endpoints", "--endpoints"},

@@ -23,7 +23,7 @@ type Copy struct {
 	Move bool
 	// Overwrite allows a different value at the destination to be replaced; see [ErrExists].
 	Overwrite bool
-	// Literal allows prefixes that probably lack a slash; see [ErrSlashMissing].
+	// Literal allows names that probably lack a slash; see [ErrSlashMissing].
 	Literal bool
 	// Checked and Written, if not nil, are called regularly with the number of keys so far.
 	Checked, Written func(keys int)
@@ -127,17 +127,22 @@ func (k *copier) run(ctx context.Context) error {
 
 // begin chooses the revision, and checks that both places can be used.
 func (k *copier) begin(ctx context.Context) error {
-	var source *pb.RangeResponse
-	for _, name := range []string{k.job.To, k.job.From} {
+	var counts [2]*pb.RangeResponse
+	for i, name := range []string{k.job.To, k.job.From} {
 		var err error
-		if source, err = k.count(ctx, name, k.keys); isDenied(err) {
+		if counts[i], err = k.count(ctx, name, k.keys); isDenied(err) {
 			return refuse(sdk.ErrPermissionDenied, "permission denied: this user may not read %s", Display(name))
 		} else if err != nil {
 			return err
 		}
 	}
-	if source.Count == 0 {
+
+	target, source := counts[0], counts[1]
+	switch {
+	case source.Count == 0:
 		return k.missingSource(ctx)
+	case target.Count == 0 && !k.job.Prefix && !k.job.Literal && k.exists(ctx, k.job.To+"/", prefixRange):
+		return refuse(ErrSlashMissing, "%s is a folder, but lacks its slash", Display(k.job.To))
 	}
 
 	k.revision = source.Header.GetRevision()

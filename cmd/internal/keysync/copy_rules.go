@@ -21,8 +21,9 @@ var (
 	// ErrProtected means that a key at either place is leased, is locked, is Muster's own or belongs
 	// to a queue or a topic, or that a move would lose a key's Consul flags.
 	ErrProtected = errors.New("the key is protected")
-	// ErrSlashMissing means that only one prefix ends in a slash and the other in a name, or that a
-	// source such as /app also matches /apple. Copy.Literal overrides it.
+	// ErrSlashMissing means that only one prefix ends in a slash and the other in a name, that a
+	// source such as /app also matches /apple, or that a new key would get the name of a folder.
+	// Copy.Literal overrides it.
 	ErrSlashMissing = errors.New("a prefix lacks its slash")
 )
 
@@ -52,20 +53,22 @@ func (o Copy) Validate() error {
 
 func asFolder(prefix string) string { return strings.TrimSuffix(prefix, "/") + "/" }
 
+// exists reports whether the caller can see a selected key.
+func (k *copier) exists(ctx context.Context, name string, keys selector) bool {
+	resp, _ := k.count(ctx, name, keys)
+	return resp.GetCount() > 0
+}
+
 // missingSource returns ErrNoSource, with what the user may have meant.
 func (k *copier) missingSource(ctx context.Context) error {
-	exists := func(name string, keys selector) bool {
-		resp, _ := k.count(ctx, name, keys) // the answer only improves the message
-		return resp.GetCount() > 0
-	}
 	text := "the key %s does not exist"
 	if k.job.Prefix {
 		text = "no key has the prefix %s"
 	}
 	switch {
-	case !k.job.Prefix && exists(k.job.From+"/", prefixRange):
+	case !k.job.Prefix && k.exists(ctx, k.job.From+"/", prefixRange):
 		text += ", but a folder has that name; add --prefix to select its keys"
-	case k.job.Move && exists(k.job.To, k.keys):
+	case k.job.Move && k.exists(ctx, k.job.To, k.keys):
 		text += "; the destination exists, so an earlier move may have finished"
 	}
 	return refuse(ErrNoSource, text, Display(k.job.From))

@@ -54,14 +54,12 @@ func withCopy(g *globals, o keysync.Copy, cmd *cobra.Command) *cobra.Command {
 	f := cmd.Flags()
 	f.BoolVar(&o.Prefix, "prefix", false, "select all keys with the prefix SOURCE")
 	f.BoolVar(&o.Overwrite, "overwrite", false, "replace keys that exist with another value")
-	f.BoolVar(&o.Literal, "literal", false, "accept a prefix that ends inside a name, so that /app also selects /apple")
+	f.BoolVar(&o.Literal, "literal", false,
+		"accept a name that seems to lack its slash, such as the prefix /app beside /apple")
 
 	cmd.RunE = g.runPrinting(copyResult{}, func(ctx context.Context, v *invocation, args []string) error {
-		switch {
-		case len(args) != 2:
+		if len(args) != 2 {
 			return badArgs("%s needs two arguments: the source and the destination", cmd.Name())
-		case o.Literal && !o.Prefix:
-			return badArgs("--literal needs --prefix")
 		}
 		o.From, o.To = args[0], args[1]
 
@@ -117,7 +115,7 @@ func (r copyResult) failure(err error) error {
 	case errors.Is(err, sdk.ErrInvalid):
 		code = exitArgs
 	case errors.Is(err, keysync.ErrSlashMissing):
-		code, hint = exitArgs, hint+"; end both prefixes in a slash, or add --literal if this is intended"
+		code, hint = exitArgs, hint+"; end each folder in a slash, or add --literal if this is intended"
 	case errors.Is(err, keysync.ErrExists):
 		hint += "; add --overwrite to replace existing keys"
 	case errors.Is(err, sdk.ErrPermissionDenied):

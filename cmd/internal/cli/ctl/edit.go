@@ -26,7 +26,7 @@ func editCommand(g *globals) *cobra.Command {
 		Use:   "edit KEY",
 		Short: "Change a key's value in an editor",
 		Long: `Open a key's value in the editor that VISUAL or EDITOR names, and store the result unless the key
-has changed meanwhile. The key keeps its lease. A missing key is created.
+has changed meanwhile. The key keeps its lease and its Consul flags. A missing key is created.
 
 Nothing is stored if the value is unchanged or the editor fails. If a changed value is not stored,
 edit keeps its file, which only you can read, and prints the path.
@@ -52,8 +52,9 @@ end the file with an empty line.`,
 			e := edit{v: v, old: &mvccpb.KeyValue{Key: key}}
 			if len(resp.GetKvs()) > 0 {
 				e.old = resp.GetKvs()[0]
-			} else {
-				v.notef("The key %q does not exist yet; saving a value creates it.\n", args[0])
+			}
+			if err := e.prepare(ctx); err != nil {
+				return err
 			}
 			return e.run(ctx, editor)
 		}),
@@ -64,8 +65,25 @@ end the file with an empty line.`,
 type edit struct {
 	v    *invocation
 	old  *mvccpb.KeyValue // its ModRevision is 0 if the key is missing
+	also []*pb.RequestOp  // what must be written with the value
 	file string
 	keep bool // the file may hold work that is not stored
+}
+
+// prepare fails before the user has done any work if the key cannot be written.
+func (e *edit) prepare(ctx context.Context) error {
+	c, err := e.v.keysync(ctx)
+	if err != nil {
+		return err
+	}
+	if e.also, err = c.PrepareRewrite(ctx, e.old); err != nil {
+		return err
+	}
+
+	if e.old.GetModRevision() == 0 {
+		e.v.notef("The key %q does not exist yet; saving a value creates it.\n", e.old.GetKey())
+	}
+	return nil
 }
 
 func (e *edit) run(ctx context.Context, editor string) error {
@@ -148,7 +166,7 @@ func (e *edit) store(ctx context.Context, value []byte) error {
 			Key: key, Target: pb.Compare_MOD, Result: pb.Compare_EQUAL,
 			TargetUnion: &pb.Compare_ModRevision{ModRevision: e.old.GetModRevision()},
 		}},
-		Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}},
+		Success: append([]*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}}, e.also...),
 		Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key}}}},
 	})
 	if err != nil {

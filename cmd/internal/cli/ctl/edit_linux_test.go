@@ -3,10 +3,12 @@ package ctl
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/musterhq/muster/internal/base/termescape"
+	"github.com/musterhq/muster/internal/keyspace"
 )
 
 // edit runs "ctl edit" with an editor that runs script, in which $1 is the file and ctl is a
@@ -92,5 +94,40 @@ func TestEditStoresOrKeepsWhatWasSaved(t *testing.T) {
 	stored := sh.piped("get k")
 	if !strings.Contains(r.stderr, "lease ended") || kept != "newer" || stored.stdout != "" {
 		t.Errorf("an ended lease gives %+v, the file %q and the value %+v", r, kept, stored)
+	}
+}
+
+func TestEditKeepsOnlyValidConsulFlags(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	const flags = keyspace.ConsulFlags + "k"
+	isValid := func() bool {
+		revision := regexp.MustCompile(`"mod_revision":\d+`)
+		of := func(key string) string { return revision.FindString(sh.piped("get -w json " + key).stdout) }
+		return of("k") != "" && of("k") == of(flags)
+	}
+
+	sh.piped(`txn <<< $'\nput k old\nput ` + flags + ` 42\n\n\n'`)
+	if r, _ := sh.edit("k", `echo new > "$1"`); r.code != 0 || !isValid() {
+		t.Errorf("the key has lost its flags: %+v", r)
+	}
+	sh.piped("put k plain")
+	if r, _ := sh.edit("k", `echo new > "$1"`); r.code != 0 || isValid() {
+		t.Errorf("the key has got old flags back: %+v", r)
+	}
+}
+
+func TestEditOpensNoEditorForAReadOnlyKey(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	for _, args := range []string{
+		"put k old", "user add root:pw", "user add ann:pw", "role add r", "role grant-permission r read k",
+		"user grant-role ann r", "auth enable",
+	} {
+		sh.piped(args)
+	}
+	r, kept := sh.edit("k --user ann:pw", `echo new > "$1"`)
+	if r.code == 0 || !strings.Contains(r.stderr, "permission denied") || kept != "" {
+		t.Errorf("got %+v and the file %q", r, kept)
 	}
 }

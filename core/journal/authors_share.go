@@ -3,6 +3,7 @@ package journal
 import (
 	"bytes"
 	"cmp"
+	"math/bits"
 	"slices"
 )
 
@@ -86,18 +87,26 @@ func grantFirst(claims []claim, room int) (used int) {
 	return used
 }
 
-// splitFolder reorders the claims of a folder into groups. The loose claims are those of the folder's
-// own keys, and of subfolders with only one, so that a folder for each key does not multiply a flood's
-// share.
+// smallFolder is the number of claims below which a subfolder has no share of its own.
+const smallFolder = 64
+
+// splitFolder reorders the claims of a folder into groups. The folder's own keys are one group of loose
+// claims. Small subfolders of similar size form another, so that a flood with a folder for each item
+// does not get thousands of shares.
 func splitFolder(claims []claim, depth int) (groups []group) {
-	var singles []claim
 	own := 0
 	for own < len(claims) && len(claims[own].folder) == depth {
 		own++
 	}
 
-	// Move the subfolders' groups to the end, which leaves room for the singles after the own keys.
-	free := len(claims)
+	// Move the large subfolders to the end, which leaves room for the small ones after the own keys.
+	pools, free := make([][]claim, bits.Len(smallFolder)), len(claims)
+	place := func(list []claim, depth int) {
+		free -= len(list)
+		copy(claims[free:], list)
+		placed := claims[free : free+len(list)]
+		groups = append(groups, group{placed, sizeOf(placed), depth})
+	}
 	for end := len(claims); end > own; {
 		folder := claims[end-1].folder
 		name, start := folder[:depth+bytes.IndexByte(folder[depth:], '/')+1], end-1
@@ -105,15 +114,16 @@ func splitFolder(claims []claim, depth int) (groups []group) {
 			start--
 		}
 
-		if n := end - start; n == 1 {
-			singles = append(singles, claims[start])
+		if n := uint(end - start); n < smallFolder {
+			pools[bits.Len(n)] = append(pools[bits.Len(n)], claims[start:end]...)
 		} else {
-			free -= n
-			copy(claims[free:], claims[start:end])
-			groups = append(groups, group{claims[free : free+n], sizeOf(claims[free : free+n]), len(name)})
+			place(claims[start:end], len(name))
 		}
 		end = start
 	}
-	copy(claims[own:], singles)
-	return append(groups, group{claims: claims[:free], size: sizeOf(claims[:free])})
+
+	for _, loose := range append(pools, claims[:own]) {
+		place(loose, 0)
+	}
+	return groups
 }

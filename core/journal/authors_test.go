@@ -128,3 +128,24 @@ func FuzzLoadAuthors(f *testing.F) {
 		_ = new(Journal).LoadAuthors(data, smallState)
 	})
 }
+
+func TestAFloodSparesSmallQuietFolders(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ settings, flood string }{
+		{"/app/db/url", "/app/job-%d"},
+		{"/t/config/1 /t/config/2 /t/config/3 /t/config/4 /t/config/5", "/t/s%d/a /t/s%[1]d/b"},
+	} {
+		store := append(liveKeys{""}, strings.Fields(c.settings)...)
+		settings := store.Rev()
+		for i := range 3000 {
+			store = append(store, strings.Fields(fmt.Sprintf(c.flood, i))...)
+		}
+		var j Journal
+		noteRange(&j, 1, store.Rev())
+		j.Retain(store, 20_000, nil)
+
+		if j.authors.writes[settings-1].Rev != settings {
+			t.Errorf("%v: the table lacks a setting", c)
+		}
+	}
+}

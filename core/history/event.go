@@ -62,7 +62,7 @@ type Event struct {
 	Automatic bool `json:"automatic,omitempty"`
 
 	Services []string `json:"services,omitempty"`
-	Hosts    []string `json:"hosts,omitempty"` // in an incident, the host of its cause comes first
+	Hosts    []string `json:"hosts,omitempty"`
 	// Key is the key that a reader must be allowed to read, or their prefix for an incident or a count
 	// of keys. If it is empty, only root may see the event.
 	Key []byte `json:"key,omitempty"`
@@ -80,6 +80,8 @@ type Event struct {
 	State    State     `json:"state,omitempty"`
 	Until    time.Time `json:"until,omitzero"`    // when it was last seen
 	Seconds  int64     `json:"seconds,omitempty"` // the total length of its occurrences
+	// Cause tells a problem's causes apart, if its ID does not. It is stored, but [Merge] removes it.
+	Cause string `json:"cause,omitempty"`
 	// Observer names the member if the problem is known to have existed only in its view.
 	Observer string `json:"observer,omitempty"`
 }

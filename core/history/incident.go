@@ -3,7 +3,6 @@ package history
 import (
 	"cmp"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -17,7 +16,9 @@ const (
 // joinIncidents joins the members' records of each incident.
 func joinIncidents(records []Event) (joined []Event) {
 	order := func(a, b Event) int { return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Observer, b.Observer)) }
-	slices.SortFunc(records, func(a, b Event) int { return cmp.Or(order(a, b), a.Time.Compare(b.Time)) })
+	slices.SortFunc(records, func(a, b Event) int {
+		return cmp.Or(order(a, b), a.Time.Compare(b.Time), cmp.Compare(a.Severity, b.Severity)) // critical first
+	})
 
 	var open []*Event // the incidents of the current problem that may still recur, the newest first
 	var all []*Event
@@ -34,6 +35,7 @@ func joinIncidents(records []Event) (joined []Event) {
 	}
 
 	for _, e := range all {
+		e.Cause = "" // it may say more than the reader's view
 		joined = append(joined, *e)
 	}
 	return joined
@@ -64,21 +66,15 @@ func (e *Event) join(next Event) {
 }
 
 // Repeats reports whether a problem that has returned counts as a further occurrence of an incident.
-// With a cause on another host, or a higher severity, it is an incident of its own.
-func (e *Event) Repeats(old *Event) bool { return e.sharesHost(old) && !e.isWorse(old) }
+// With another cause or severity, it is an incident of its own.
+func (e *Event) Repeats(old *Event) bool {
+	return e.Severity == old.Severity && (e.Cause == old.Cause || e.Cause == "" || old.Cause == "")
+}
 
-// Continues reports whether the present state of a lasting problem is still part of an incident. It
-// is not if a second cause has made the problem worse.
+// Continues reports whether the present state of a lasting problem is still part of an incident. An
+// outage stays one incident whatever becomes of its first cause, so that its length is known.
 func (e *Event) Continues(old *Event) bool {
-	return !e.isWorse(old) || (e.sharesHost(old) && old.Count <= 1)
-}
-
-func (e *Event) sharesHost(old *Event) bool {
-	return len(e.Hosts) == 0 || len(old.Hosts) == 0 || e.Hosts[0] == old.Hosts[0]
-}
-
-func (e *Event) isWorse(old *Event) bool {
-	return e.Severity == "critical" && old.Severity != e.Severity
+	return e.Repeats(old) || (e.Severity == old.Severity && e.Action != "service_degraded")
 }
 
 // Widen adds the subjects of a later view of the same incident, and reports whether e has changed.
@@ -86,11 +82,9 @@ func (e *Event) isWorse(old *Event) bool {
 // with a fuller one of the same cause.
 func (e *Event) Widen(other Event) (changed bool) {
 	services, hosts := Union(e.Services, other.Services), Union(e.Hosts, other.Hosts)
-	wider, worse := len(services) > len(e.Services) || len(hosts) > len(e.Hosts), other.isWorse(e)
-	// A service's problem has one instance as its cause. Other problems list all of their subjects.
-	fuller := wider && e.Severity == other.Severity && !strings.HasPrefix(e.Action, "service_")
-	if (worse || fuller) && e.Count <= 1 {
-		e.Severity, e.Detail, e.Key, e.Views = other.Severity, other.Detail, other.Key, other.Views
+	wider := len(services) > len(e.Services) || len(hosts) > len(e.Hosts)
+	if wider && e.Count <= 1 && e.Cause == other.Cause && e.Severity == other.Severity {
+		e.Detail, e.Key, e.Views = other.Detail, other.Key, other.Views
 	} else if n := len(other.Views); wider && n > 0 {
 		e.Views = slices.Clone(e.Views)
 		for i, v := range e.Views {
@@ -101,7 +95,7 @@ func (e *Event) Widen(other Event) (changed bool) {
 
 	uncovered := e.Covered && !other.Covered
 	e.Covered = e.Covered && other.Covered
-	return wider || worse || uncovered
+	return wider || uncovered
 }
 
 // Union returns the names of all lists that are not empty, each once and in their order.

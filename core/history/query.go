@@ -32,7 +32,8 @@ type Query struct {
 	// Unless Root is set, the reader may see only the events whose keys are in one of the ranges.
 	Root     bool        `json:"root,omitempty"`
 	Readable [][2][]byte `json:"readable,omitempty"`
-	// HidePlacement removes the services from the changes of hosts, and the hosts from those of services.
+	// HidePlacement removes the services from the changes of hosts. It also removes the hosts from a
+	// change of a service if that has views, and the reader may see none of them.
 	HidePlacement bool `json:"hide_placement,omitempty"`
 
 	// The result has the last Limit events before a place, or before the end if that is zero.
@@ -69,30 +70,33 @@ func (q *Query) covers(keys interval.Range) bool {
 func (q *Query) redact(e *Event) bool {
 	views, covered := e.Views, e.Covered
 	e.Views, e.Covered = nil, false
-	if q.HidePlacement && e.Kind == Change && len(e.Hosts) > 0 {
-		if strings.HasPrefix(e.Action, "service ") {
-			e.Hosts = nil
-		} else {
-			e.Services = nil
-		}
+	view := slices.IndexFunc(views, q.mayView)
+	switch {
+	case !q.HidePlacement || e.Kind != Change || len(e.Hosts) == 0:
+	case !strings.HasPrefix(e.Action, "service "):
+		e.Services = nil
+	case len(views) > 0 && view < 0:
+		e.Hosts = nil
 	}
 	if q.Root || q.mayRead(e) {
 		return !covered
 	}
 
+	if view >= 0 {
+		v := views[view]
+		e.Key, e.Detail, e.Hosts = []byte(v.Keys[0]), v.Detail, v.Hosts
+	}
+	return view >= 0
+}
+
+func (q *Query) mayView(v View) bool {
 	isHidden := func(key string) bool {
 		if strings.HasSuffix(key, "/") {
 			return !q.covers(interval.Prefix([]byte(key)))
 		}
 		return !q.covers(interval.Point([]byte(key)))
 	}
-	for _, v := range views {
-		if len(v.Keys) > 0 && !slices.ContainsFunc(v.Keys, isHidden) {
-			e.Key, e.Detail, e.Hosts = []byte(v.Keys[0]), v.Detail, v.Hosts
-			return true
-		}
-	}
-	return false
+	return len(v.Keys) > 0 && !slices.ContainsFunc(v.Keys, isHidden)
 }
 
 func (q *Query) isDue(e *Event) bool {

@@ -96,8 +96,10 @@ func (t *incidentTracker) update(r *review, now time.Time) (changed []history.Ev
 	for _, f := range r.found {
 		joining := strings.HasPrefix(f.ID, "cluster/never_started/")
 		if !f.Planned && !joining && (r.current || (f.Kind == problem.Cluster && !blamesPeer(f))) {
-			seen[f.ID] = true
-			changed = append(changed, t.observe(r, f, now)...)
+			for _, p := range f.Incidents() {
+				seen[p.ID] = true
+				changed = append(changed, t.observe(r, f, p, now)...)
+			}
 		}
 	}
 	for id, i := range t.byID {
@@ -117,9 +119,11 @@ func (t *incidentTracker) update(r *review, now time.Time) (changed []history.Ev
 	return changed
 }
 
-// observe notes that a problem exists, and returns the incidents that this has changed.
-func (t *incidentTracker) observe(r *review, f problem.Finding, now time.Time) (changed []history.Event) {
-	i, p := t.byID[f.ID], f.DescribeInFull()
+// observe notes that p, which is f or a part of it, exists. It returns the incidents that have changed.
+func (t *incidentTracker) observe(
+	r *review, f problem.Finding, p problem.Problem, now time.Time,
+) (changed []history.Event) {
+	i := t.byID[p.ID]
 	isNew, isWider := i == nil || i.State == history.Ended, false
 	if !isNew && i.isOutgrownBy(p, r.covered[f.ID]) {
 		if e := r.describe(f, p, now); e.Continues(&i.Event) {
@@ -142,9 +146,10 @@ func (t *incidentTracker) observe(r *review, f problem.Finding, now time.Time) (
 	return changed
 }
 
-// isOutgrownBy reports whether a problem may have become worse or wider than its incident records.
+// isOutgrownBy reports whether a problem may differ from what its incident records.
 func (i *incident) isOutgrownBy(p problem.Problem, covered bool) bool {
 	return string(p.Severity) != i.Severity || p.Kind == problem.HostLost || p.Kind == problem.Cluster ||
+		(p.Kind == problem.ServiceDegraded && p.CauseID() != i.Cause) ||
 		(i.Covered && !covered) || len(history.Union(i.Hosts, hostsOf(p))) > len(i.Hosts)
 }
 
@@ -158,7 +163,7 @@ func (t *incidentTracker) begin(e history.Event) *incident {
 	}
 
 	i := t.byID[causeKey(&e)]
-	if i == nil || !e.Repeats(&i.Event) {
+	if i == nil {
 		i = &incident{Event: e}
 	}
 	delete(t.byID, causeKey(&e))
@@ -171,7 +176,7 @@ func (t *incidentTracker) begin(e history.Event) *incident {
 
 // causeKey is the key of an incident that has ended, and was followed by another of its problem.
 func causeKey(e *history.Event) string {
-	return fmt.Sprintf("%s %q", e.ID, e.Hosts[:min(1, len(e.Hosts))])
+	return e.ID + " " + e.Severity + " " + e.Cause
 }
 
 // prolong notes that the incident still lasts, and reports whether it must be recorded again.
@@ -194,7 +199,7 @@ func (r *review) describe(f problem.Finding, p problem.Problem, now time.Time) h
 	e := history.Event{
 		Time: now, ID: p.ID, Kind: history.Incident, Action: string(p.Kind), Severity: string(p.Severity),
 		Detail: detailOf(p), Services: history.Union(p.Services, []string{p.Service}), Hosts: hostsOf(p),
-		Views: r.views(f), Covered: r.covered[f.ID],
+		Cause: p.CauseID(), Views: r.views(f, p.ID), Covered: r.covered[f.ID],
 	}
 	describeOwnView(&e, p, r.member)
 	if !p.Since.IsZero() && p.Since.Before(now) {

@@ -13,17 +13,17 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// reviewFailures reviews the service pay once for each step. It has the instances a, b and c, each on
-// its own host, and a step names those that fail.
+// reviewFailures reviews the service pay once for each step. It has the instances a to d, each on
+// its own host except that d shares that of a. A step names those that fail; in upper case, they warn.
 func (f *incidentFixture) reviewFailures(steps ...string) {
 	since := map[string]time.Time{}
 	for _, failing := range steps {
 		var records []registry.Record
-		for _, id := range []string{"a", "b", "c"} {
+		for _, id := range []string{"a", "b", "c", "d"} {
 			r := recordWithStatus("pay", registry.StatusPassing)
-			r.Instance.ID, r.Instance.Node = id, "host-"+id
+			r.Instance.ID, r.Instance.Node = id, "host-"+strings.Replace(id, "d", "a", 1)
 			r.Ref = r.Instance.Ref()
-			if !strings.Contains(failing, id) {
+			if !strings.Contains(strings.ToLower(failing), id) {
 				delete(since, id)
 			} else {
 				if since[id].IsZero() {
@@ -31,6 +31,9 @@ func (f *incidentFixture) reviewFailures(steps ...string) {
 				}
 				r.Health = &registry.Health{
 					Status: registry.StatusCritical, Reason: "fault of " + id, SinceUnixMS: since[id].UnixMilli(),
+				}
+				if !strings.Contains(failing, id) {
+					r.Health.Status = registry.StatusWarning
 				}
 			}
 			records = append(records, r)
@@ -61,7 +64,10 @@ func TestAnIncidentKeepsItsCause(t *testing.T) {
 		all, hostB string
 	}{
 		"one failure after another": {[]string{"a", "", "", "b", ""}, "1s a x1, 16s b x1", "16s b x1"},
-		"overlapping failures":      {[]string{"a", "ab", "b", ""}, "1s a x1", "1s a x1"},
+		"overlapping failures":      {[]string{"a", "ab", "b", ""}, "1s a x1, 6s b x1", "6s b x1"},
+		"two on one host":           {[]string{"a", "", "d", ""}, "1s a x1, 11s d x1", ""},
+		"another kind of cause":     {[]string{"A", "", "a", ""}, "1s a x1, 11s a x1", ""},
+		"a warning that fails":      {[]string{"A", "A", "a", ""}, "1s a x1, 10s a x1", ""},
 		"crash loop":                {[]string{"a", "", "a", "", "a", ""}, "1s a x3", ""},
 		"two crash loops": {
 			[]string{"a", "", "b", "", "a", "", "b", "", "a", ""}, "1s a x3, 11s b x2", "11s b x2",

@@ -105,8 +105,8 @@ func (r *review) findFor(audience int) map[string]problem.Finding {
 	return found
 }
 
-// views describes a service's problem for each audience that sees it.
-func (r *review) views(f problem.Finding) (views []history.View) {
+// views describes one incident of a service's problem for each audience that sees it.
+func (r *review) views(f problem.Finding, id string) (views []history.View) {
 	if f.Service() == "" {
 		return nil
 	}
@@ -121,7 +121,13 @@ func (r *review) views(f problem.Finding) (views []history.View) {
 			continue
 		}
 
-		p := seen.DescribeInFull()
+		incidents := seen.Incidents()
+		at := slices.IndexFunc(incidents, func(p problem.Problem) bool { return p.ID == id })
+		if at < 0 {
+			continue
+		}
+
+		p := incidents[at]
 		v := history.View{Keys: narrowToService(prefixes, ns, svc), Detail: detailOf(p), Hosts: hostsOf(p)}
 		if n := len(views); n > 0 && views[n-1].Detail == v.Detail {
 			views = views[:n-1] // the further permissions have added nothing

@@ -48,6 +48,8 @@ func describeRegistryKey(e *history.Event, change mvcc.Event, m *machine.Machine
 	case kind == registry.KindOverride:
 		e.Services, e.Hosts = []string{service}, history.Union([]string{nodeOf(ref, m.Value(ref.InstanceKey()))})
 		describeOverride(e, "service", service+"/"+ref.ID, change)
+		// The readers of the instance know its host.
+		e.Views = []history.View{{Keys: []string{string(e.Key), ref.InstanceKey()}, Detail: e.Detail, Hosts: e.Hosts}}
 	case kind == registry.KindService:
 		e.Services = []string{service}
 		describePolicy(e, ref, change)

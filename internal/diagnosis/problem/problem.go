@@ -94,6 +94,7 @@ type Problem struct {
 
 	// AffectedNodes holds the host of each failing instance, whereas Node is that of the cause.
 	AffectedNodes []string `json:"-"`
+	instance      string   // the ID of the instance that the cause names
 }
 
 // A Start says when a condition began. The zero value means that the time is unknown.
@@ -130,6 +131,7 @@ type Finding struct {
 	Planned bool
 
 	describe func() Problem
+	divide   func(whole Problem) []Problem // may be nil; see Incidents
 }
 
 func newFinding(kind Kind, severity Severity, subject string, describe func() Problem) Finding {

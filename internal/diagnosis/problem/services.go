@@ -55,9 +55,9 @@ func (e *evaluation) checkService(n catalog.ServiceName, c *census) {
 	case !f.healthy:
 		e.addDown(ServiceDown, name, f, func() Problem { return e.describeDown(name, c) })
 	case c.healthy() < e.minHealthy(n):
-		e.add(ServiceDegraded, severity, name, func() Problem { return e.describeShortage(n, c) })
+		e.addDegraded(name, c, severity, func() Problem { return e.describeShortage(n, c) })
 	case c.count.Sum(failing, warning) > 0 || len(e.stuckStarting(c)) > 0:
-		e.add(ServiceDegraded, severity, name, func() Problem { return e.describeDegraded(name, c) })
+		e.addDegraded(name, c, severity, func() Problem { return e.describeDegraded(name, c) })
 	default:
 		e.addSilent(name, c, severity)
 	}
@@ -112,16 +112,6 @@ func (e *evaluation) began(i *catalog.InstanceView, c condition) Start {
 func onNode(i *catalog.InstanceView) bool {
 	subject, _, _ := strings.Cut(i.Override.Reason, ":")
 	return subject == "node "+i.Instance.Node
-}
-
-// earliestOf returns the instance of a list that entered a condition first, and when it did.
-func (e *evaluation) earliestOf(list []*catalog.InstanceView, cond condition) (first *catalog.InstanceView, at Start) {
-	for _, i := range list {
-		if earlier := at.earlier(e.began(i, cond)); first == nil || earlier != at {
-			first, at = i, earlier
-		}
-	}
-	return first, at
 }
 
 // lastLoss returns when the service last lost a healthy instance, or the zero Start if the time is
@@ -198,15 +188,13 @@ func (e *evaluation) describeDegraded(name string, c *census) Problem {
 	p.Problem = phrase.New(kind, args...)
 
 	// The time and the cause are those of one instance: the first to enter the worst condition.
-	impaired := map[condition][]*catalog.InstanceView{failing: c.in(failing), changing: stuck, warning: c.in(warning)}
+	impaired := e.impairments(c)
 	for _, cond := range []condition{failing, changing, warning} {
-		switch first, at := e.earliestOf(impaired[cond], cond); {
-		case first == nil:
-		case p.Cause.Kind == "":
-			p.Start = at
-			addInstanceCause(&p, c, cond, first)
-		case p.earlier(at) != p.Start && !p.Since.IsZero():
-			p.AtLeast = true
+		if at := slices.IndexFunc(impaired, func(i impairment) bool { return i.cond == cond }); at >= 0 {
+			p.Start = impaired[at].began
+			p.AtLeast = p.AtLeast || impaired[0].began.Since.Before(p.Since)
+			addInstanceCause(&p, c, cond, impaired[at].InstanceView)
+			break
 		}
 	}
 	return p
@@ -257,6 +245,7 @@ func (e *evaluation) addCause(p *Problem, c *census) {
 	}
 	cond := order[max(0, slices.IndexFunc(order, func(cond condition) bool { return c.count[cond] > 0 }))]
 	addInstanceCause(p, c, cond, e.latest(c, cond))
+	p.AffectedNodes = c.nodes(failing, warning, concealed, silent)
 }
 
 // addInstanceCause sets the cause and the remedy from i, which is in the condition cond or is nil.
@@ -265,7 +254,7 @@ func addInstanceCause(p *Problem, c *census, cond condition, i *catalog.Instance
 		p.Cause, p.Remedy = phrase.New("cause.service_absent"), phrase.New("remedy.service_absent", "service", p.Service)
 		return
 	}
-	p.Node, p.AffectedNodes = i.Instance.Node, c.nodes(failing, warning, concealed, silent)
+	p.Node, p.instance = i.Instance.Node, i.Instance.ID
 	kind, remedy := "", "remedy.service_checks"
 	args := []any{"service", p.Service, "instance", i.Instance.ID, "node", i.Instance.Node}
 	output := ""

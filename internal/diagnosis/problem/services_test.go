@@ -1,6 +1,7 @@
 package problem
 
 import (
+	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -116,16 +117,26 @@ func TestAShortageHasTheCauseOfItsLastLoss(t *testing.T) {
 	})
 }
 
-func TestAProblemAffectsTheHostsOfAllFailingInstances(t *testing.T) {
+func TestIncidentsNameTheHostOfEveryFailingInstance(t *testing.T) {
 	w := &world{times: map[string]time.Time{}}
-	w.add("web/a", pass, 9)
-	w.add("web/b", warn, 1).Instance.Node = "h2"
-	w.add("web/c", crit, 2).Instance.Node = "h3"
-	w.add("web/d", crit, 7).Instance.Node = "h4"
+	var hosts []string
+	for i := range maxFailures + 2 {
+		hosts = append(hosts, fmt.Sprintf("h%02d", i))
+		w.add("web/"+hosts[i], crit, 30-i).Instance.Node = hosts[i]
+	}
+	if outage := w.find()[0].Incidents(); len(outage) != 1 || !slices.Equal(outage[0].AffectedNodes, hosts) {
+		t.Errorf("an outage gives %+v, want one incident on all hosts", outage)
+	}
 
-	p := w.find()[0].Describe()
-	if want := []string{"h2", "h3", "h4"}; p.Node != "h4" || !slices.Equal(p.AffectedNodes, want) {
-		t.Errorf("got the cause on %s and failures on %q, want h4 and %q", p.Node, p.AffectedNodes, want)
+	w.add("web/healthy", pass, 9)
+	parts := w.find()[0].Incidents()
+	if len(parts) != maxFailures || !slices.Equal(parts[0].AffectedNodes, hosts[maxFailures:]) {
+		t.Fatalf("got %+v, want %d incidents, the first also on the last hosts", parts, maxFailures)
+	}
+	for i, p := range parts {
+		if p.Node != hosts[i] || !p.Since.Equal(ago(30-i)) || !strings.Contains(p.Cause.Text, "output of "+hosts[i]) {
+			t.Errorf("the incident of %s is %+v", hosts[i], p)
+		}
 	}
 }
 

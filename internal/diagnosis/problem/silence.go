@@ -49,6 +49,7 @@ func (e *evaluation) addSilenceCause(p *Problem, c *census) {
 	if last.Node != "" {
 		kind += "_on"
 	}
+	p.instance = last.ID
 	p.Cause = phrase.New(kind, "instance", last.ID, "node", quote(last.Node))
 	p.Remedy = phrase.New("remedy.program_silent", "service", p.Service)
 }

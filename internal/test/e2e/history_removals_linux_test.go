@@ -69,7 +69,14 @@ func TestAHostsHistoryIncludesChangesOfItsInstances(t *testing.T) {
 		ctl("service deregister pay/on-" + node)
 	}
 
-	got := ctl("history --kind=change --host=h1 -w json")
+	for _, args := range []string{
+		"user add root:pw", "user add sam:pw", "role add shop --for app --services pay", "user grant-role sam shop",
+		"auth enable",
+	} {
+		ctl(args)
+	}
+
+	got := ctl("--user=sam:pw history --kind=change --host=h1 -w json")
 	expectOnce(t, got, `\|service drain pay/on-h1`, `\|service resume pay/on-h1`, `\|service deregister pay/on-h1`)
 	if strings.Contains(got, "on-h2") {
 		t.Errorf("the history of h1 has another host's instance:\n%s", got)

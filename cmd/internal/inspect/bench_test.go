@@ -34,6 +34,7 @@ func BenchmarkMillion(b *testing.B) {
 	for _, route := range []string{
 		"keys?prefix=/", "keys?prefix=/app/", "keys?prefix=/app/&rev=2", "keys?prefix=/app/&rev=5000", "keys?prefix=/app/050/&rev=5000",
 		"keys?search=none", "keys?search=none&rev=5000", "deleted", "deleted?rev=2", "locks", "queues", "leases", "overview", "explain/service?name=s0",
+		"deletion?prefix=/app/",
 	} {
 		b.Run(route, func(b *testing.B) {
 			for b.Loop() {

@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"strings"
 
@@ -17,21 +18,21 @@ type lastDeletion struct {
 }
 
 // findDeletion returns the latest deletion under a prefix that an undo of the prefix would reverse.
-// An undo skips leased keys, and Muster's own keys unless the prefix is among them.
+// An undo skips leased keys, and Muster's own keys unless the prefix is among them. It does reverse
+// the deletion of a key that was written again.
 func (a *API) findDeletion(ctx context.Context, q *query) (any, error) {
 	r, err := a.read(ctx, q)
 	if err != nil {
 		return nil, err
 	}
 
-	found, folder := lastDeletion{Head: r.Head}, q.Get("prefix")
-	skipsOwn := !strings.HasPrefix(folder, keyspace.Root)
-	for tomb := range r.permitted(prefix(folder), r.at.Deleted) {
-		if tomb.ModRevision() <= found.DeletedRev || (skipsOwn && bytes.HasPrefix(tomb.Key(), []byte(keyspace.Root))) {
-			continue
-		}
-		if last := r.lastValue(tomb.Key()); last != nil && last.Lease() == 0 {
-			found.DeletedRev = tomb.ModRevision()
+	// Ever longer spans of the history are searched, the newest first, so that the cost depends on
+	// the writes since the deletion. A search by key would look up the past of every live key.
+	found := lastDeletion{Head: r.Head}
+	for to, span := r.Rev, int64(1); to > r.OldestRev && found.DeletedRev == 0; to, span = to-span, 2*span {
+		found.DeletedRev, err = r.lastUndoableDeletion(q.Get("prefix"), max(to-span, r.OldestRev)+1, to)
+		if err != nil {
+			return nil, err
 		}
 	}
 
@@ -41,12 +42,27 @@ func (a *API) findDeletion(ctx context.Context, q *query) (any, error) {
 	return found, nil
 }
 
-// lastValue returns a key's newest version that is no tombstone, or nil if that was compacted.
-func (r *reader) lastValue(key []byte) mvcc.Record {
-	for rec := range r.at.Versions(key) {
-		if rec.Version() != 0 {
-			return rec
+// lastUndoableDeletion returns the latest revision in [from, to] with such a deletion, or 0.
+func (r *reader) lastUndoableDeletion(folder string, from, to int64) (rev int64, err error) {
+	skipsOwn := !strings.HasPrefix(folder, keyspace.Root)
+	undoable := func(last mvcc.Record) bool {
+		key := last.Key()
+		if last.Lease() != 0 || !bytes.HasPrefix(key, []byte(folder)) || r.permit.Read(key, nil) != nil {
+			return false
 		}
+		if skipsOwn && bytes.HasPrefix(key, []byte(keyspace.Root)) {
+			return false
+		}
+
+		now := r.at.Get(key)
+		return now == nil || now.Lease() == 0
 	}
-	return nil
+
+	err = r.view.KV.Events(from, to, func(ev mvcc.Event) bool {
+		if ev.Delete && ev.Rev > rev && ev.Prev != nil && undoable(ev.Prev) {
+			rev = ev.Rev
+		}
+		return r.ctxErr() == nil
+	})
+	return rev, cmp.Or(err, r.ctxErr())
 }

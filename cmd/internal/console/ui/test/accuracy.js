@@ -96,6 +96,16 @@ test('the console is accurate', async (t) => {
     await confirm('Cancel')
   })
 
+  await t.test('the refusal of a typed time keeps its examples', async () => {
+    await tab.visit('keys', { prefix: '/shop/' })
+    await tab.press('Undo changes')
+    await tab.type('Time or revision', 'Jan 8 20:00')
+    await tab.page.keyboard.press('Enter')
+    await tab.sees('14:05, 2026-03-01T14:05:00Z, or 10m')
+    await confirm('Cancel')
+    await shows('14:05, 2026-03-01T14:05:00Z, or 10m', 'explain', { kind: 'key', name: 'x', at: 'Jan 8 20:00' })
+  })
+
   await t.test("a folder's actions follow a newly typed prefix", async () => {
     for (const key of ['/old/a', '/new/a']) await cluster.put(key, '')
     await tab.visit('keys', { folder: '/old/' })
@@ -136,6 +146,11 @@ test('the console is accurate', async (t) => {
     await cluster.register('db', 'db-1', { node: 'd1' })
     await tab.visit('services', { service: 'db' })
     await tab.press('Drain')
+    for (const refused of ['1w', '0', '367d']) {
+      await tab.type('Duration', refused)
+      await Promise.all([tab.page.waitForResponse((answer) => answer.status() === 400), tab.press('Drain')])
+      await tab.sees('Enter a duration from 1s to 366d')
+    }
     await tab.type('Duration', '1d')
     await confirm('Drain')
     const { override } = await cluster.call('/v1/services/db/instances/db-1')
@@ -202,6 +217,16 @@ test('the console is accurate', async (t) => {
     assert(Date.parse(since) < Date.parse(instances[0].since), 'the problem is dated by the later failure')
   })
 
+  await t.test("a key's empty history names compaction once there was one", async () => {
+    await shows(/no trace of this key\.$/, 'keys', { key: 'gone' })
+    await cluster.put('gone', '')
+    await remove('gone')
+    await cluster.put('later', '')
+    await cluster.ctl('compaction', String(await remove('later')))
+    await tab.visit('members')
+    await shows('the history was compacted', 'keys', { key: 'gone' })
+  })
+
   await t.test('an empty page says if the user may not read what it would show', async () => {
     await cluster.addUser('ann', 'team', '/team/')
     await tab.press('Log out root', tab.page)
@@ -215,5 +240,8 @@ test('the console is accurate', async (t) => {
     await shows('Your roles do not allow reading anything here.', 'keys', { prefix: '/shop/', view: 'deleted' })
     await shows('Your roles do not allow reading anything here.', 'hosts')
     await shows('There is nothing here that you may read.', 'leases')
+    await shows('Your roles do not allow this.', 'live', { prefix: '/old/' })
+    assert.doesNotMatch(await tab.front.innerText(), /No changes yet/)
+    await shows('No changes yet.', 'live', { prefix: '/team/' })
   })
 })

@@ -1,10 +1,14 @@
 // Members write and read times in UTC, and the console's user does so in the browser's time zone.
 import { time } from './format'
 
-/** Matches a command, a quoted value, or a time in RFC 3339 that is no part of a longer name. Only the time is captured. */
-const stamps = /`[^`]*`|"(?:\\.|[^"\\])*"|(?<![\w/=.-])(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|[+-]\d\d:\d\d))(?![\w/-]|\.\w)/g
+/**
+ * Matches a command, a quoted value, the examples of what to type that follow ": write", or a time in RFC 3339 that is no part of a
+ * longer name. Only the time is captured.
+ */
+const stamps =
+  /`[^`]*`|"(?:\\.|[^"\\])*"|: write (?:\d[\w:-]*, )+|(?<![\w/=.-])(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|[+-]\d\d:\d\d))(?![\w/-]|\.\w)/g
 
-/** Rewrites the times in a member's sentence as local times. It leaves commands, quoted values and the times in `verbatim` alone. */
+/** Rewrites the times in a member's sentence as local times. It leaves commands, quoted values, examples and the times in `verbatim` alone. */
 export const withLocalTimes = (sentence: string, verbatim = '') =>
   sentence.replace(stamps, (match, stamp?: string) => (stamp && !verbatim.includes(stamp) ? time(stamp) : match))
 

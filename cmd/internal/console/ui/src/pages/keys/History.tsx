@@ -21,6 +21,13 @@ import { VersionDiff } from './VersionDiff'
 /** Compaction keeps the version that was current then, but that version can be read only from the compaction's revision on. */
 const readableAt = (version: Version, head: Head) => Math.max(version.rev, head.oldest_rev)
 
+const noTrace = ({ oldest_rev }: Head) =>
+  oldest_rev > 1
+    ? t('The history has no trace of this key. It may have been deleted before revision {rev}, up to which the history was compacted.', {
+        rev: String(oldest_rev),
+      })
+    : t('The history has no trace of this key.')
+
 export function History({ name, rev }: { name: Key; rev: number }) {
   const cursor = useCursor<number>([rev])
   const from = cursor.at ?? rev
@@ -52,7 +59,7 @@ export function History({ name, rev }: { name: Key; rev: number }) {
               label={t('History')}
               rows={page.versions}
               id={(v) => v.rev}
-              empty={<Empty>{t('The history has no trace of this key.')}</Empty>}
+              empty={<Empty>{noTrace(page)}</Empty>}
               columns={[
                 { title: t('Revision'), cell: (v) => <a href={here({ rev: readableAt(v, page) })}>{v.rev}</a> },
                 { title: t('Change'), cell: (v) => <ChangeKind version={v.version} /> },

@@ -54,7 +54,7 @@ export function Live() {
             empty={
               rows.length ? (
                 <Empty>{t('Nothing matches.')}</Empty>
-              ) : (
+              ) : error ? null : (
                 <Empty icon="live" example="muster ctl put greeting hello">
                   {t('No changes yet.')}
                 </Empty>

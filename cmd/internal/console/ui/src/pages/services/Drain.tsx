@@ -23,7 +23,10 @@ export function Drain({ target }: { target: Target }) {
 
   async function confirm() {
     if (busy) throw new Error(t('The console is still checking for other instances. Try again in a moment.'))
-    await drain(target, { ...decision, state: state.value })
+    await drain(target, { ...decision, state: state.value }).catch((error: Error) => {
+      // The member's advice on the field "for" is meant for programs.
+      throw error.message.startsWith('for: ') ? new Error(t('Enter a duration from 1s to 366d, such as 30m, 2h or 7d.')) : error
+    })
   }
 
   return (

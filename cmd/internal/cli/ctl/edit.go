@@ -96,7 +96,7 @@ func (e *edit) run(ctx context.Context, editor string) error {
 
 	err = e.editAndStore(ctx, editor)
 	if e.keep {
-		err = report(e.v.cmd, e.v.g, err)
+		err = report(e.v.cmd, e.v.g, err) //nolint:contextcheck // its advice uses the context of the command
 		e.v.notef("Your version is kept in %s\n", termescape.ShellWord(e.file))
 	} else if err := os.RemoveAll(dir); err != nil {
 		e.v.notef("Warning: a copy of the value remains: %v\n", err)

@@ -71,15 +71,23 @@ func shareRoom(claims []claim, depth, room int) (used int) {
 			used += shareRoom(g.claims, g.depth, share)
 			continue
 		}
-		slices.SortFunc(g.claims, func(a, b claim) int { return cmp.Compare(b.rev, a.rev) })
-		used += grantFirst(g.claims, share)
+		used += grantEnds(g.claims, share)
 	}
 	return used
 }
 
+// grantEnds gives half of room to the oldest claims, which may be settings from before a flood, and
+// the rest to the newest.
+func grantEnds(claims []claim, room int) (used int) {
+	slices.SortFunc(claims, func(a, b claim) int { return cmp.Compare(a.rev, b.rev) })
+	used = grantFirst(claims, room/2)
+	slices.Reverse(claims)
+	return used + grantFirst(claims, room-used)
+}
+
 func grantFirst(claims []claim, room int) (used int) {
 	for i := range claims {
-		if used+int(claims[i].size) > room {
+		if claims[i].granted || used+int(claims[i].size) > room {
 			break
 		}
 		claims[i].granted, used = true, used+int(claims[i].size)

@@ -133,6 +133,7 @@ func TestAFloodSparesSmallQuietFolders(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ settings, flood string }{
 		{"/app/db/url", "/app/job-%d"},
+		{"/t/db/host /t/db/port", "/t/s%d/a /t/s%[1]d/b"},
 		{"/t/config/1 /t/config/2 /t/config/3 /t/config/4 /t/config/5", "/t/s%d/a /t/s%[1]d/b"},
 	} {
 		store := append(liveKeys{""}, strings.Fields(c.settings)...)

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // maxFailures is the most instances of one service that have their own incidents at a time.
@@ -30,7 +31,17 @@ func (p Problem) CauseID() string {
 		return ""
 	}
 	kind := strings.TrimSuffix(p.Cause.Kind, "_output")
-	return fmt.Sprintf("%s %s %s %s", kind, p.instance, p.Node, p.Nodes[:min(1, len(p.Nodes))])
+	return fmt.Sprintf("%s %s %s %s %s", kind, p.instance, p.check, p.Node, p.Nodes[:min(1, len(p.Nodes))])
+}
+
+// worstCheck returns the first of the checks that give an instance its health status, or "".
+func worstCheck(h *registry.Health) (first string) {
+	for id, status := range h.Checks {
+		if status == h.Status && (first == "" || id < first) {
+			first = id
+		}
+	}
+	return first
 }
 
 // addDegraded adds the problem of a service that still has a healthy instance.

@@ -94,7 +94,8 @@ type Problem struct {
 
 	// AffectedNodes holds the host of each failing instance, whereas Node is that of the cause.
 	AffectedNodes []string `json:"-"`
-	instance      string   // the ID of the instance that the cause names
+	// instance and check are the IDs of those that the cause names.
+	instance, check string
 }
 
 // A Start says when a condition began. The zero value means that the time is unknown.

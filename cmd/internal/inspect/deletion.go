@@ -19,7 +19,7 @@ type lastDeletion struct {
 
 // findDeletion returns the latest deletion under a prefix that an undo of the prefix would reverse.
 // An undo skips leased keys, and Muster's own keys unless the prefix is among them. It does reverse
-// the deletion of a key that was written again.
+// the deletion of a key that was written again with another value.
 func (a *API) findDeletion(ctx context.Context, q *query) (any, error) {
 	r, err := a.read(ctx, q)
 	if err != nil {
@@ -55,7 +55,7 @@ func (r *reader) lastUndoableDeletion(folder string, from, to int64) (rev int64,
 		}
 
 		now := r.at.Get(key)
-		return now == nil || now.Lease() == 0
+		return now == nil || (now.Lease() == 0 && !bytes.Equal(now.Value(), last.Value()))
 	}
 
 	err = r.view.KV.Events(from, to, func(ev mvcc.Event) bool {

@@ -55,6 +55,8 @@ func TestTheLastDeletionMayBeOfAKeyThatWasWrittenAgain(t *testing.T) {
 	m.put("r/had", "x")
 	remove("r/has")
 	m.put("r/has", "x", leased)
+	remove("r/marker") // there is nothing to undo if the same value returns
+	m.put("r/marker", "good")
 	expect(t, fmt.Sprint(deleted, deleted, 0), find("r/"), find("r/a"), find("r/new"))
 
 	must.Get(m.Compact(ctx, deleted-1))

@@ -80,8 +80,10 @@ type Event struct {
 	State    State     `json:"state,omitempty"`
 	Until    time.Time `json:"until,omitzero"`    // when it was last seen
 	Seconds  int64     `json:"seconds,omitempty"` // the total length of its occurrences
-	// Cause tells a problem's causes apart, if its ID does not. It is stored, but [Merge] removes it.
+	// Cause tells a problem's causes apart, if its ID does not, and Check is the health check that
+	// failed first. They are stored, but [Merge] removes them.
 	Cause string `json:"cause,omitempty"`
+	Check string `json:"check,omitempty"`
 	// Observer names the member if the problem is known to have existed only in its view.
 	Observer string `json:"observer,omitempty"`
 }

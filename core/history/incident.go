@@ -35,7 +35,7 @@ func joinIncidents(records []Event) (joined []Event) {
 	}
 
 	for _, e := range all {
-		e.Cause = "" // it may say more than the reader's view
+		e.Cause, e.Check = "", "" // they may say more than the reader's view
 		joined = append(joined, *e)
 	}
 	return joined
@@ -68,13 +68,17 @@ func (e *Event) join(next Event) {
 // Repeats reports whether a problem that has returned counts as a further occurrence of an incident.
 // With another cause or severity, it is an incident of its own.
 func (e *Event) Repeats(old *Event) bool {
-	return e.Severity == old.Severity && (e.Cause == old.Cause || e.Cause == "" || old.Cause == "")
+	return e.Severity == old.Severity && mayEqual(e.Cause, old.Cause) && mayEqual(e.Check, old.Check)
 }
 
+// mayEqual allows for records that lack a field, as those of release 0.9.0 do.
+func mayEqual(a, b string) bool { return a == b || a == "" || b == "" }
+
 // Continues reports whether the present state of a lasting problem is still part of an incident. An
-// outage stays one incident whatever becomes of its first cause, so that its length is known.
+// outage stays one incident whatever becomes of its first cause, so that its length is known. So does
+// an instance's failure that passes from one check to another, because checks have no times.
 func (e *Event) Continues(old *Event) bool {
-	return e.Repeats(old) || (e.Severity == old.Severity && e.Action != "service_degraded")
+	return e.Severity == old.Severity && (e.Action != "service_degraded" || mayEqual(e.Cause, old.Cause))
 }
 
 // Widen adds the subjects of a later view of the same incident, and reports whether e has changed.
@@ -83,7 +87,7 @@ func (e *Event) Continues(old *Event) bool {
 func (e *Event) Widen(other Event) (changed bool) {
 	services, hosts := Union(e.Services, other.Services), Union(e.Hosts, other.Hosts)
 	wider := len(services) > len(e.Services) || len(hosts) > len(e.Hosts)
-	if wider && e.Count <= 1 && e.Cause == other.Cause && e.Severity == other.Severity {
+	if wider && e.Count <= 1 && e.Cause == other.Cause && other.Repeats(e) {
 		e.Detail, e.Key, e.Views = other.Detail, other.Key, other.Views
 	} else if n := len(other.Views); wider && n > 0 {
 		e.Views = slices.Clone(e.Views)

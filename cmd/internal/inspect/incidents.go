@@ -176,7 +176,7 @@ func (t *incidentTracker) begin(e history.Event) *incident {
 
 // causeKey is the key of an incident that has ended, and was followed by another of its problem.
 func causeKey(e *history.Event) string {
-	return e.ID + " " + e.Severity + " " + e.Cause
+	return e.ID + " " + e.Severity + " " + e.Cause + " " + e.Check
 }
 
 // prolong notes that the incident still lasts, and reports whether it must be recorded again.
@@ -199,7 +199,7 @@ func (r *review) describe(f problem.Finding, p problem.Problem, now time.Time) h
 	e := history.Event{
 		Time: now, ID: p.ID, Kind: history.Incident, Action: string(p.Kind), Severity: string(p.Severity),
 		Detail: detailOf(p), Services: history.Union(p.Services, []string{p.Service}), Hosts: hostsOf(p),
-		Cause: p.CauseID(), Views: r.views(f, p.ID), Covered: r.covered[f.ID],
+		Cause: p.CauseID(), Check: p.Check, Views: r.views(f, p.ID), Covered: r.covered[f.ID],
 	}
 	describeOwnView(&e, p, r.member)
 	if !p.Since.IsZero() && p.Since.Before(now) {

@@ -94,3 +94,26 @@ func TestAnIncidentKeepsItsCause(t *testing.T) {
 		})
 	}
 }
+
+func TestAFailureOfAnotherCheckIsANewIncidentOnlyAfterARecovery(t *testing.T) {
+	for steps, want := range map[string]string{
+		"x,,y,":   "5s x x1, 15s y x1",
+		"x,,x,":   "5s x x2",
+		"y,xy,x,": "5s y x1",
+	} {
+		f := newIncidentFixture(t)
+		start, healthy := f.now, recordWithStatus("pay", registry.StatusPassing)
+		healthy.Ref.ID, healthy.Instance.ID = "b", "b"
+		for failing := range strings.SplitSeq(steps, ",") {
+			r := recordWithStatus("pay", registry.StatusPassing)
+			r.Health.Checks, r.Health.Reason = map[string]registry.Status{}, "fault of "+failing
+			for _, check := range failing {
+				r.Health.Status, r.Health.Checks[string(check)] = registry.StatusCritical, registry.StatusCritical
+			}
+			f.review(problem.State{}, true, r, healthy)
+		}
+		if got := f.causes(history.Query{Root: true}, start); got != want {
+			t.Errorf("%s: got %q, want %q", steps, got, want)
+		}
+	}
+}

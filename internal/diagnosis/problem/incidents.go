@@ -24,14 +24,14 @@ func (f Finding) Incidents() []Problem {
 	return []Problem{p}
 }
 
-// CauseID identifies the cause of a service's problem, apart from texts that vary, such as a check's
+// CauseID identifies the cause of a service's problem, apart from the failing check and its
 // output. It is empty for other problems, whose IDs name their causes.
 func (p Problem) CauseID() string {
 	if p.Service == "" {
 		return ""
 	}
 	kind := strings.TrimSuffix(p.Cause.Kind, "_output")
-	return fmt.Sprintf("%s %s %s %s %s", kind, p.instance, p.check, p.Node, p.Nodes[:min(1, len(p.Nodes))])
+	return fmt.Sprintf("%s %s %s %s", kind, p.instance, p.Node, p.Nodes[:min(1, len(p.Nodes))])
 }
 
 // worstCheck returns the first of the checks that give an instance its health status, or "".

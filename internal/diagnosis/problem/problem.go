@@ -94,8 +94,9 @@ type Problem struct {
 
 	// AffectedNodes holds the host of each failing instance, whereas Node is that of the cause.
 	AffectedNodes []string `json:"-"`
-	// instance and check are the IDs of those that the cause names.
-	instance, check string
+	// Check and instance are the IDs of those that the cause names.
+	Check    string `json:"-"`
+	instance string
 }
 
 // A Start says when a condition began. The zero value means that the time is unknown.

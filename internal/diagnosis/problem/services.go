@@ -259,7 +259,7 @@ func addInstanceCause(p *Problem, c *census, cond condition, i *catalog.Instance
 	args := []any{"service", p.Service, "instance", i.Instance.ID, "node", i.Instance.Node}
 	output := ""
 	if c.sees.health && i.Health != nil {
-		output, p.check = quote(i.Health.Reason), worstCheck(i.Health)
+		output, p.Check = quote(i.Health.Reason), worstCheck(i.Health)
 	}
 	switch {
 	case cond == withdrawn && i.Override.IsAgentDrain(): // no resume ends it

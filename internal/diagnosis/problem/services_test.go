@@ -198,18 +198,3 @@ func TestAVanishedServiceNamesItsAccident(t *testing.T) {
 	}
 	run(t, scenarios)
 }
-
-func TestEachCheckIsACauseOfItsOwn(t *testing.T) {
-	cause := func(db, disk registry.Status, output string) string {
-		w := &world{times: map[string]time.Time{}}
-		h := w.add("web/a", crit, 1).Health
-		h.Checks, h.Reason = map[string]registry.Status{"db": db, "disk": disk}, output
-		return w.find()[0].Describe().CauseID()
-	}
-	if cause(crit, pass, "503") == cause(pass, crit, "503") {
-		t.Error("two checks have the same cause")
-	}
-	if cause(crit, pass, "503") != cause(crit, warn, "timeout") {
-		t.Error("a check's cause depends on its output, or on a lesser check")
-	}
-}

@@ -65,6 +65,9 @@ func TestGuidesWorkOnAUsedCluster(t *testing.T) {
 		}
 		t.Run(filepath.Base(page), func(t *testing.T) {
 			t.Parallel()
+			if page == "guides/sidecar.md" {
+				prereq.Programs(t, "python3")
+			}
 			if page == "guides/config.md" {
 				prereq.Programs(t, "python3", "node")
 			}

@@ -24,11 +24,3 @@ kill -INT $registrar # skips the rest of the drain
 wait $registrar || exit
 expect '^0' 'muster ctl get /muster/v1/inst/default/api/ --prefix -w json | jq ".count // 0"'
 kill $app; wait $app
-
-# The unit runs on a host without an agent, with nothing but its own settings.
-hostname h13
-setting() { block ini | sed -n "s/^$1=-\?//p"; }
-echo "MUSTER_ENROLL_TOKEN=$MUSTER_ENROLL_TOKEN" > /etc/muster/registrar.env
-env -i PATH="$PATH" $(< "$(setting EnvironmentFile)") $(setting ExecStart | sed 's#/usr/bin/web#application#; s#/usr/bin/##') > unit.log 2>&1 &
-resolves h13-web.web.default 10.0.0.11
-expect ok 'curl -s 10.0.0.11:8080'

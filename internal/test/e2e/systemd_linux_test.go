@@ -170,13 +170,13 @@ func TestSystemdUnitsNotifyReadyWatchdogAndStopping(t *testing.T) {
 	s.stop(t)
 }
 
-// registrarGuideUnit returns the unit from docs/guides/registrar.md.
-func registrarGuideUnit(t *testing.T) string {
+// sidecarGuideUnit returns the unit from docs/guides/sidecar.md.
+func sidecarGuideUnit(t *testing.T) string {
 	t.Helper()
-	_, text, _ := strings.Cut(readFile(t, "../../../docs/guides/registrar.md"), "```ini\n")
+	_, text, _ := strings.Cut(readFile(t, "../../../docs/guides/sidecar.md"), "```ini\n")
 	text, _, found := strings.Cut(text, "```")
 	if !found {
-		t.Fatal("docs/guides/registrar.md has no unit")
+		t.Fatal("docs/guides/sidecar.md has no unit")
 	}
 	return text
 }
@@ -189,7 +189,7 @@ func TestCommandUnderRegistrarNotifiesSystemd(t *testing.T) {
 		"\nMUSTER_LISTEN_CLIENT_URLS=http://"+client+"\nMUSTER_LISTEN_PEER_URLS=http://"+freePort(t),
 		"/usr/bin/muster", muster, "/var/lib/muster", t.TempDir())
 	member.awaitNotify(t, "READY=1")
-	s := startUnit(t, registrarGuideUnit(t), "MUSTER_ENDPOINTS="+client, "/usr/bin/muster", muster,
+	s := startUnit(t, sidecarGuideUnit(t), "MUSTER_ENDPOINTS="+client, "/usr/bin/muster", muster,
 		"/usr/bin/web --listen :8080", muster+" dns --endpoints "+client+" --listen "+dns,
 		"--check http:/", "--check tcp:"+dns, " -- ", " --drain-delay 0s -- ")
 	s.awaitNotify(t, "READY=1")
@@ -225,7 +225,7 @@ func TestSystemdUnitsAndSettingsAreValid(t *testing.T) {
 			t.Errorf("%s: the backup runner's directory is inaccessible = %t", name, hidden)
 		}
 	}
-	verifyUnit(t, analyze, "web.service", registrarGuideUnit(t))
+	verifyUnit(t, analyze, "web.service", sidecarGuideUnit(t))
 }
 
 func TestTheMembersUnitWaitsForTheDiskOfItsDataDirectory(t *testing.T) {

@@ -37,7 +37,7 @@ func TestTheGuidesSidecarPassesOnItsWatchdogAndSocket(t *testing.T) {
 		m.Host("h1").Run("muster agent drain --data-dir /var/lib/muster-agent")
 		m.add("/srv/index.html", "backend")
 		m.add("/etc/muster/registrar.env", "MUSTER_ENROLL_TOKEN="+m.Ctl("token", "create", "--for", "agent"))
-		unit := m.block("docs/guides/registrar.md", "Run a service under systemd", 1)
+		unit := m.block("docs/guides/sidecar.md", "Run a service under systemd", 1)
 		m.checkSidecarWatchdog(unit)
 		m.checkSidecarSocket(unit)
 	})
@@ -83,7 +83,7 @@ func (m *machine) checkSidecarUnit() {
 	m.add("/usr/bin/web", sidecarWeb)
 	m.run("chmod +x /usr/bin/web")
 	m.add("/etc/muster/registrar.env", "MUSTER_ENROLL_TOKEN="+m.Ctl("token", "create", "--for", "agent"))
-	m.addUnit("web", m.block("docs/guides/registrar.md", "Run a service under systemd", 1))
+	m.addUnit("web", m.block("docs/guides/sidecar.md", "Run a service under systemd", 1))
 	m.awaitAnswer("web", hostAddr)
 
 	m.run("systemctl reload web")
@@ -106,7 +106,7 @@ func (m *machine) checkSidecarContainer() {
 	m.run("mkdir -p image/bin; cp /usr/bin/muster image/bin")
 	m.importImages()
 	create := "export MUSTER_ENROLL_TOKEN=" + m.Ctl("token", "create", "--for", "agent") + "\n" +
-		m.block("docs/guides/registrar.md", "Run a service in a container", 1,
+		m.block("docs/guides/sidecar.md", "Run a service in a container", 1,
 			"IMAGE", "busybox", "/usr/bin/web --listen :8080", "httpd -f -p 8080")
 
 	for _, start := range []string{create, "docker start web", "docker rm web; " + create} {

@@ -86,7 +86,7 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 			if page == "guides/config.md" {
 				prereq.Programs(t, "python3", "node")
 			}
-			if strings.HasPrefix(page, "../README") {
+			if strings.HasPrefix(page, "../README") || page == "guides/sidecar.md" {
 				prereq.Programs(t, "python3")
 			}
 			if page == "start/agent-tutorial.md" {

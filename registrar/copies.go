@@ -17,6 +17,11 @@ import (
 // Copies of a service on one host have the same default ID, NODE-NAME. With Options.AppendPorts, all
 // but the first move to NODE-NAME-PORT. Definitions and checks keep the default name, so that a move
 // loses no result or report. The agent sees only the stored names.
+//
+// A copy gets its ID back while that ID has a record or an override, such as a drain. Seeing
+// overrides and suspects needs read permission on /muster/v1/. A copy that restarts on the same
+// port takes over its predecessor's instance. On another port, it does so if it has the same lease
+// file, or once the predecessor is suspect or has missed a renewal.
 
 // errCopyAppeared means that a transaction found another copy under an instance's default ID.
 var errCopyAppeared = errors.New("another copy of the service has just taken its default ID")

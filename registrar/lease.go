@@ -17,6 +17,12 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
+// A restarted registrar takes a new lease if lease.ttl or node.name changed, the lease file was
+// copied, the cluster was restored, or the host has another address after a reboot or cloning. Each
+// instance moves to the new lease when its checks first pass. The old lease is revoked only if just
+// the TTL changed, because otherwise it may belong to another host. A damaged lease file is renamed
+// to NAME.damaged.
+
 // Reasons to give up a lease that may still exist.
 var (
 	errNewHistory  = errors.New("the cluster was restored or replaced")

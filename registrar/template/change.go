@@ -16,6 +16,9 @@ import (
 //	revision 10 writes cert and key   cert {10}, key {10}       key fails its check, so cert waits
 //	revision 11 writes limits         limits {11}               limits is installed
 //	revision 12 writes key            cert {10}, key {10, 12}   cert and key are installed
+//
+// The shortest wait of the changed files applies, and the longest timeout of the group. If the
+// command fails for several changes at once, it is run with fewer of them (reject.go).
 
 // An edit is a write of keys, or of one service, in a revision from From to To. These differ if the
 // exact revision is unknown, as for a key that was deleted or written twice.

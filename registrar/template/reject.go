@@ -23,6 +23,12 @@ import (
 //  3. If that fails, install the saved content, and run the command again. If that fails too, the
 //     new content is not the cause, and is installed again.
 //  4. Delete record.Accepted once the command has succeeded.
+//
+// Rejected content is retried after 5 s, at doubling intervals up to an hour, when a file with the
+// same command changes or is retried, and at a reload. If there is no accepted content, the new
+// content stays. If both runs fail while another file with that command is rejected, new values of
+// keys wait for the next retry too, because they may work only with the rejected file. All of this
+// continues after a restart.
 
 // An acceptedFile is the last content that the command has accepted, or that the agent has found.
 type acceptedFile struct {

@@ -19,6 +19,16 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
+// A file also keeps a service's last instances after a drain or deregistration in these cases:
+//
+//   - The removal looks like an expiry: in a linked data centre, after a restore or compaction, and
+//     when a client revokes the lease directly.
+//   - They run on this host and `muster agent drain` has drained them, so that the file is usable
+//     after a reboot.
+//
+// The first rendering leaves an existing file alone if all instances of its services are missing or
+// silent.
+
 func (j *job) retains() bool { return j.OnEmpty != "render" }
 
 // retain keeps a query from rendering an empty list. Normally it records list, the query's result,

@@ -14,6 +14,20 @@ import (
 	lib "github.com/musterhq/muster/registrar"
 )
 
+// To let running requests finish, the default kill mode signals each process once, in this order:
+//
+//  1. The command.
+//  2. If a registered port still listens after a second, the processes of the command's group that
+//     handle the signal, except for the workers of a server that is stopping.
+//  3. The rest of the group, once the command has exited, or the ports have no connection after
+//     that second, or half of --stop-timeout has passed. A shell that dies of the signal leads
+//     straight to this step.
+//  4. If the sidecar is PID 1, every other process, with SIGTERM, once the command has exited.
+//
+// Until step 4, processes that a signal handler starts in order to clean up are spared. If the
+// ports are translated, those on which the group listens count instead. The sidecar does not wait
+// for processes that ignore the signal. Without /proc, it waits for the others only as PID 1.
+
 // stopSignalNames lists the values of --stop-signal.
 const stopSignalNames = "TERM, INT, QUIT, USR1, USR2 or WINCH"
 

@@ -10,33 +10,75 @@ import (
 	"testing"
 )
 
+const measurements = "docs/design/measurements.md"
+
 var (
 	figure = regexp.MustCompile(`\d+(?:,\d{3})*(?:\.\d+)?`)
 	border = regexp.MustCompile(` *\| *`) // between the cells of a table
 )
 
-// measured returns the numbers in one cell of a table on the page of measurements. The row is named
-// by its first cell, and the column by its heading.
-func measured(t *testing.T, row, column string) (numbers []float64) {
-	t.Helper()
+// A cell holds the numbers in one cell of a table, and the first cell of its row.
+type cell struct {
+	row     string
+	numbers []float64
+}
+
+// cells returns the cells under a column's heading, from all tables in a text.
+func cells(text, column string) (found []cell) {
 	var headings []string
-	for line := range strings.Lines(read(t, "docs/design/measurements.md")) {
-		cells := border.Split(strings.TrimPrefix(line, "| "), -1)
+	for line := range strings.Lines(text) {
+		row := border.Split(strings.TrimPrefix(line, "| "), -1)
 		switch i := slices.Index(headings, column); {
 		case !strings.HasPrefix(line, "|"):
 			headings = nil
 		case headings == nil:
-			headings = cells
-		case cells[0] == row && i >= 0 && i < len(cells):
-			for _, text := range figure.FindAllString(cells[i], -1) {
+			headings = row
+		case i >= 0 && i < len(row) && figure.MatchString(row[i]):
+			c := cell{row: row[0]}
+			for _, text := range figure.FindAllString(row[i], -1) {
 				n, _ := strconv.ParseFloat(strings.ReplaceAll(text, ",", ""), 64) // the pattern admits only numbers
-				numbers = append(numbers, n)
+				c.numbers = append(c.numbers, n)
 			}
-			return numbers
+			found = append(found, c)
+		}
+	}
+	return found
+}
+
+// measured returns the numbers in one cell of a table on the page of measurements. The row is named
+// by its first cell, and the column by its heading.
+func measured(t *testing.T, row, column string) []float64 {
+	t.Helper()
+	for _, c := range cells(read(t, measurements), column) {
+		if c.row == row {
+			return c.numbers
 		}
 	}
 	t.Fatalf("measurements.md has no cell in the row %q and the column %q", row, column)
 	return nil
+}
+
+// ratios returns, in ascending order, the last number of each cell in a column of a section's
+// table. It leaves out the rows whose first cell contains the text except.
+func ratios(t *testing.T, heading, column, except string) (numbers []float64) {
+	t.Helper()
+	_, section, _ := strings.Cut(read(t, measurements), "# "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n#")
+	for _, c := range cells(section, column) {
+		if !strings.Contains(c.row, except) {
+			numbers = append(numbers, c.numbers[len(c.numbers)-1])
+		}
+	}
+	if len(numbers) < 5 {
+		t.Fatalf("measurements.md has %d rows in the column %q under %q, want at least 5", len(numbers), column, heading)
+	}
+	slices.Sort(numbers)
+	return numbers
+}
+
+// median returns the figure that the README calls typical.
+func median(sorted []float64) float64 {
+	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
 }
 
 // The README repeats figures from the page of measurements, so both must be updated together.
@@ -64,32 +106,34 @@ func TestReadmeFiguresMatchMeasurements(t *testing.T) {
 		return fmt.Sprint(math.Round(seconds))
 	}
 	for incident, row := range map[string]string{
-		"An application crashes | %s | %s |":    "An application crashes",
-		"All servers are lost | %s | %s (":      "All servers are lost",
-		"Four of the six hosts die | %s | %s |": "Four of the six hosts die",
-		"on every host | %s | %s (":             "A wrong check is deployed everywhere",
+		"An application crashes | %s | %s |":   "An application crashes",
+		"All servers are lost | %s | %s (":     "All servers are lost",
+		"An application hangs | %s | %s |":     "An application hangs",
+		"Two of the six hosts die | %s | %s |": "Two of the six hosts die",
+		"on every host | %s | %s (":            "A wrong check is deployed everywhere",
 	} {
 		says(incident, downtime(row, "DNS, Muster"), downtime(row, "DNS, Consul"))
 	}
 
-	if ratio := measured(t, "Put, 1,000 clients", "CPU ratio")[0]; ratio < 0.4 || ratio > 0.6 {
-		t.Errorf("a write costs %v of etcd's CPU time, which is not about half", ratio)
+	if ratio := median(ratios(t, "Ordinary gRPC clients", "CPU ratio", "idle")); ratio < 0.4 || ratio > 0.6 {
+		t.Errorf("the median request costs %v of etcd's CPU time, which is not about half", ratio)
 	}
-	says("With 1,000 clients, a write costs about half")
-	const memory = "Resident memory, MiB"
-	says("take %v MiB of memory, against %v MiB", measured(t, memory, "Muster")[0], measured(t, memory, "etcd")[0])
-	topic := measured(t, "50 callers share one `Topic`", "Ratio")
-	says("When 50 callers share a topic, they publish %v times", topic[0])
-	says("and %v times on three", topic[1])
+	says("A request typically costs about half")
+	says("A single client's write costs %v", measured(t, "Put, one client", "CPU ratio")[0])
+	says("%v of etcd's memory for 100,000 keys, and %v for a million",
+		measured(t, "100,000 keys, MiB", "Ratio")[0], measured(t, "Resident memory, MiB", "Ratio")[0])
+	rates := ratios(t, "Beside NATS JetStream", "Ratio", "Delay") // of three members
+	says("typically %.1f times as fast as NATS JetStream", median(rates))
+	says("from %v to %v times", rates[0], rates[len(rates)-1])
 	says("Killing members 200 times under load lost no data, and stopped writes for at most %v s",
 		slices.Max(measured(t, "Members are killed 200 times under load", "Result")))
 	current := measured(t, "Until all hosts are current after the leader is killed", "10,000 hosts")
 	says("10,000 simulated hosts")
 	says("%v to %v s", current[0], current[1])
 
-	// What remains describes the method.
-	for _, text := range []string{"90 s", "1.7.3", "--protect-threshold 0.01"} {
-		if !strings.Contains(read(t, "docs/design/measurements.md"), text) {
+	// What remains describes the method, or is in no table.
+	for _, text := range []string{"90 s", "1.7.3", "ONLY=compared", "ONLY=reported", "1.34 times as much as etcd"} {
+		if !strings.Contains(read(t, measurements), text) {
 			t.Errorf("measurements.md does not say %q", text)
 		}
 		section = strings.ReplaceAll(section, text, "")

@@ -19,8 +19,11 @@ eventually grep -q 'Created a secure cluster' "$output"
 eventually prints m1 'muster ctl service list' 'default, web, 0, 1, *'
 eventually on h2 'muster agent status --ready'
 prints h2 'dig @127.0.0.1 -p 8600 +short web.svc.muster.internal' '' || fail "DNS returns an instance whose check fails"
-# Any server that answers /health will do as the application.
-exec_on h1 'muster server --listen-client-urls http://0.0.0.0:8080 --advertise-client-urls http://10.0.0.11:8080 --allow-insecure --dns-listen=' &
+if installed python3; then
+  exec_on h1 "$(grep -o 'mkdir -p site[^`]*' "$docs/$page")" &
+else # any server that answers /health will do as the application
+  exec_on h1 'muster server --listen-client-urls http://0.0.0.0:8080 --advertise-client-urls http://10.0.0.11:8080 --allow-insecure --dns-listen=' &
+fi
 # The page expects the second cluster to be running.
 exec_on eu1 'muster server --init 10.0.2.1' > "$work/eu1.log" 2>&1 &
 #: retry h2$ dig
@@ -40,3 +43,8 @@ browse /v1/services/web -H "$bearer" | grep 10.0.0.11 || fail "the login cannot 
 eventually grep -q 'Created a secure cluster' "$work/eu1.log"
 #: background muster link
 #: retry eu1$ dig
+#: after eu1$ dig
+# The section "Run a program" must work without a retry. The first sh block is for systemd.
+token=$(on m1 "set -e; $(block sh 2)" | grep ^muster1) || fail "m1 printed no token"
+program=$(block sh 3)
+prints h2 "set -e; ${program/CLIENT_TOKEN/$token}" $'*\nthe job is running' || fail "the job did not run"

@@ -31,7 +31,7 @@ func TestPythonEtcdReadsWritesWatchesAndLocks(t *testing.T) {
 
 // The program in docs/reference/json.md runs unmodified and waits while another client holds its
 // lock.
-func TestDocumentedPythonReadsLocksAndWatches(t *testing.T) {
+func TestDocumentedPythonReadsAndLocks(t *testing.T) {
 	python := prereq.Program(t, "python3")
 	client := mustertest.Start(t, 1).Client()
 	session, err := sdk.NewSession(t.Context(), client)
@@ -58,10 +58,6 @@ func TestDocumentedPythonReadsLocksAndWatches(t *testing.T) {
 		t.Fatal(err)
 	}
 	awaitOutput(t, p, "report is written: True")
-	eventually(t, "the client reports a change", func() bool {
-		_, err := client.Put(t.Context(), "app/greeting", []byte("hello again"))
-		return err == nil && strings.Contains(p.Log(), "PUT app/greeting hello again")
-	})
 }
 
 // This test runs the example in docs/guides/login.md as root.

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"unicode/utf8"
@@ -108,21 +109,65 @@ func findCommand(t *testing.T, path string) *cobra.Command {
 	return cmd
 }
 
-func TestShortHelpOfADaemonFitsTwoScreens(t *testing.T) {
-	for _, daemon := range []string{"server", "agent"} {
-		short, err := command(t, "muster", nil, daemon, "-h").Output()
-		if n := strings.Count(string(short), "\n"); err != nil || n > 50 {
-			t.Errorf("%s -h has %d lines: %v", daemon, n, err)
+// helpPage returns what a program prints for the given arguments.
+func helpPage(t *testing.T, program, args string) string {
+	t.Helper()
+	page, err := command(t, program, nil, strings.Fields(args)...).Output()
+	if err != nil {
+		t.Fatalf("%s %s: %v", program, args, err)
+	}
+	return string(page)
+}
+
+func TestShortHelpFitsTwoScreens(t *testing.T) {
+	for _, c := range []struct{ path, usual, rare string }{
+		{"server", "--enroll-file", "--log-level"},
+		{"agent", "--enroll-file", "--log-level"},
+		{"registrar run", "--enroll-file", "--log-level"},
+		{"ctl", "--profile", "--keepalive-time"},
+	} {
+		short := helpPage(t, "muster", c.path+" -h")
+		if n := strings.Count(short, "\n"); n > 50 {
+			t.Errorf("%s -h has %d lines", c.path, n)
 		}
-		for _, want := range []string{"Examples:", "--enroll-file", "'muster " + daemon + " --help'"} {
-			if !strings.Contains(string(short), want) {
-				t.Errorf("%s -h lacks %q", daemon, want)
+		for _, want := range []string{"Examples:", c.usual, "'muster " + c.path + " --help'"} {
+			if !strings.Contains(short, want) {
+				t.Errorf("%s -h lacks %q", c.path, want)
 			}
 		}
 
-		long, err := command(t, "muster", nil, daemon, "--help").Output()
-		if err != nil || !strings.Contains(string(long), "--log-level") {
-			t.Errorf("%s --help lacks the other flags: %v", daemon, err)
+		if !strings.Contains(helpPage(t, "muster", c.path+" --help"), c.rare) {
+			t.Errorf("%s --help lacks %s", c.path, c.rare)
+		}
+	}
+}
+
+func TestShortHelpOfCtlNamesEveryCommand(t *testing.T) {
+	_, list, _ := strings.Cut(helpPage(t, "muster", "ctl -h"), "Commands:")
+	list, _, _ = strings.Cut(list, "\n\n")
+	names := strings.Fields(strings.ReplaceAll(list, ",", ""))
+	long := helpPage(t, "muster", "ctl --help")
+
+	for _, sub := range listed(findCommand(t, "ctl")) {
+		if !slices.Contains(names, sub.Name()) {
+			t.Errorf("ctl -h lacks %s", sub.Name())
+		}
+		if !strings.Contains(long, "\n  "+sub.Name()+"  ") {
+			t.Errorf("ctl --help lacks the summary of %s", sub.Name())
+		}
+	}
+}
+
+func TestEtcdctlHasNoShortHelp(t *testing.T) {
+	if short, long := helpPage(t, "etcdctl", "-h"), helpPage(t, "etcdctl", "--help"); short != long {
+		t.Errorf("etcdctl -h prints\n%s\nwant\n%s", short, long)
+	}
+}
+
+func TestTheSummaryOfDowngradeSaysThatItIsRejected(t *testing.T) {
+	for _, path := range []string{"ctl downgrade", "ctl downgrade enable"} {
+		if got := findCommand(t, path).Short; !strings.Contains(got, "Muster rejects it") {
+			t.Errorf("the summary of %s is %q", path, got)
 		}
 	}
 }

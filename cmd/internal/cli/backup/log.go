@@ -42,8 +42,9 @@ the keys. The list includes leases, users, roles, quotas, identities and members
 requests that were rejected. A transaction shows "then" or "else" for the branch that it took. The user
 is "-" without authentication, and for what the cluster did itself.
 
-Gaps are named where they occur. After damage or a missing base, the list continues at the next base,
-and the exit status is 1. With -w json, each change and each gap is a JSON object on its own line.
+Gaps are named where they occur. After damage or a missing full snapshot, the list continues at the
+next full snapshot, and the exit status is 1. With -w json, each change and each gap is a JSON
+object on its own line.
 
 Anyone who can write to the archive can alter it, so the list is not tamper-proof.`,
 		Example: `  muster backup log --from /mnt/backup --identity backup.key --prefix /config/ \

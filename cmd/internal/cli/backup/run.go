@@ -46,11 +46,13 @@ func runCommand() *cobra.Command {
 		Use:   "run --to DIR|s3://BUCKET/PREFIX (--recipient AGE-KEY | --unencrypted)",
 		Short: "Copy the cluster's changes to an archive as they happen",
 		Long: `Copy the cluster's log to an archive every few seconds, and its whole state once a day. An idle
-cluster uploads nothing. With --identity or --unencrypted, the runner also verifies the archive
-after its first base and then daily; otherwise run 'muster backup verify' where the private key is.
+cluster uploads nothing. With --identity or --unencrypted, the backup process also verifies the
+archive after its first full snapshot and then daily; otherwise run 'muster backup verify' where the
+private key is.
 
-The runner needs the role muster-backup. Enroll it with a token from 'muster ctl token create --for
-backup', or see 'muster backup create-role'. Without credentials, it uses the profile of 'muster ctl'.
+The backup process needs the role muster-backup. Enroll it with a token from 'muster ctl token
+create --for backup', or see 'muster backup create-role'. Without credentials, it uses the profile
+of 'muster ctl'.
 
 Run it on two hosts with the same --to: one works, and the other takes over if the first stops or
 fails. Every flag can also be set as an environment variable, such as MUSTER_BACKUP_TO. S3 keys come
@@ -84,10 +86,12 @@ from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from the AWS credentials fi
 	f.StringVar(&o.to, "to", "", "`destination` of the archive: a directory or s3://BUCKET/PREFIX")
 	f.StringSliceVar(&o.Recipients, "recipient", nil, "age public `key` to encrypt for; may be repeated")
 	f.BoolVar(&o.Unencrypted, "unencrypted", false, "store all keys, values and password hashes as plaintext")
-	f.StringSliceVar(&o.Keys.IdentityFiles, "identity", nil, "`file` with the age private key, with which the runner verifies the archive; may be repeated")
+	f.StringSliceVar(&o.Keys.IdentityFiles, "identity", nil,
+		"`file` with the age private key, with which the backup process verifies the archive; may be repeated")
 	f.DurationVar(&o.Retain, "retain", backup.DefaultRetain, "how far back the archive can be restored; 0 keeps everything")
 	f.DurationVar(&o.Interval, "interval", backup.DefaultInterval, "how long a change may wait for its upload")
-	f.DurationVar(&o.LateAfter, "late-after", backupstatus.DefaultLateAfter, "how long the runner may be stopped or failing before the cluster reports a problem")
+	f.DurationVar(&o.LateAfter, "late-after", backupstatus.DefaultLateAfter,
+		"how long the backup process may be stopped or failing before the cluster reports a problem")
 	f.DurationVar(&o.VerifyWithin, "verify-within", backupstatus.DefaultVerifyWithin, "age of the last verification at which the cluster reports a problem; 0 for no limit")
 	f.StringVar(&o.metricsListen, "metrics-listen", "", "address on which to serve /metrics and /livez (default: none)")
 	o.storage.AddFlags(f)

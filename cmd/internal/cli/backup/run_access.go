@@ -46,8 +46,11 @@ func (c *clusterAccess) addFlags(f *pflag.FlagSet) {
 	c.access.AddFlags(f)
 	f.StringVar(&c.profile, "profile", "", `profile of 'muster ctl' to connect with: a name, a directory's path, or "none"`)
 	f.StringVar(&c.tokenFile, "enroll-file", "", "file with an enrollment token; needed only for the first start (default: $"+exchange.TokenVariable+")")
-	f.StringVar(&c.dataDir, "data-dir", "", "directory for the identity and for a base in transit (default "+systemDataDir+" for root, else ~/.local/state/muster-backup)")
-	f.StringVar(&c.host, "name", "", "name that distinguishes this runner from a standby (default: the host name)")
+	f.StringVar(&c.dataDir, "data-dir", "",
+		"directory for the identity and for a full snapshot in transit "+
+			"(default "+systemDataDir+" for root, else ~/.local/state/muster-backup)")
+	f.StringVar(&c.host, "name", "",
+		"name that distinguishes this backup process from a standby (default: the host name)")
 }
 
 func (c *clusterAccess) directory() string {

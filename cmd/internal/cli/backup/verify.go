@@ -21,12 +21,13 @@ func verifyCommand() *cobra.Command {
 		Use:   "verify --from URL",
 		Short: "Check that an archive can be restored",
 		Long: `Download the whole archive and replay it in memory. The replayed state is compared with the hashes
-that the cluster logged, and with each base. The command names every damaged or missing object, and
-then exits with status 1. It also lists the gaps, which are not failures by themselves.
+that the cluster logged, and with each full snapshot. The command names every damaged or missing
+object, and then exits with status 1. It also lists the gaps, which are not failures by themselves.
 
-The result for each timeline is recorded in the archive, where 'muster backup status' and the runner
-find it. A wrong or missing key is not recorded, unless the key opens the neighboring objects, which
-suggests damage. While the newest timeline has no base, the command fails and records no success.`,
+The result for each timeline is recorded in the archive, where 'muster backup status' and the backup
+process find it. A wrong or missing key is not recorded, unless the key opens the neighboring
+objects, which suggests damage. While the newest timeline has no full snapshot, the command fails
+and records no success.`,
 		Example: "  muster backup verify --from s3://backups/prod --identity backup.key",
 		Args:    cobra.NoArgs,
 		RunE: interruptible(func(ctx context.Context, cmd *cobra.Command) error {

@@ -21,10 +21,10 @@ import (
 func settingsCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "settings",
-		Short: "Print the cluster's rights, policies, DNS records and quotas",
-		Long: `Print the roles, host groups, holders, services' policies, DNS records and quotas as a file for
-'apply'. It is YAML, or JSON with -w json, and has no secrets. The command requires the root role
-or an auditor's.`,
+		Short: "Print the cluster's permissions, policies, DNS records and quotas",
+		Long: `Print the roles, host groups, role assignments, services' policies, DNS records and quotas as a file
+for 'apply'. It is YAML, or JSON with -w json, and has no secrets. The command requires the root
+role or an auditor's.`,
 		Example: `  muster ctl settings > cluster.yaml`,
 		Args:    noArgs(g),
 		RunE: g.run(func(ctx context.Context, v *invocation, _ []string) error {
@@ -78,17 +78,17 @@ func applyCommand(g *globals) *cobra.Command {
 	var o applyFlags
 	cmd := &cobra.Command{
 		Use:   "apply FILE",
-		Short: "Make the cluster's settings and rights match a file",
-		Long: `Make the roles, host groups, holders, services' policies, DNS records and quotas match a file, such
-as 'settings' prints. If FILE is -, read standard input.
+		Short: "Make the cluster's settings and permissions match a file",
+		Long: `Make the roles, host groups, role assignments, services' policies, DNS records and quotas match a
+file, such as 'settings' prints. If FILE is -, read standard input.
 
 The command shows what would change; --yes applies it. The whole file is checked first. A missing
 section is left alone. What a section does not list, and the fields that a service omits, count as a
-difference for --check, but only --prune removes them. A holder gets its new rights before it
-loses any, and a run is safe to repeat. With -w json, "changed" says whether it changes, or would change,
-anything.
+difference for --check, but only --prune removes them. A user or identity gets its new permissions
+before it loses any, and a run is safe to repeat. With -w json, "changed" says whether it changes,
+or would change, anything.
 
-A holder that chose its own name, with a token of several uses, gets no new roles from the file.
+An identity that chose its own name, with a token of several uses, gets no new roles from the file.
 --check warns of access outside the file: disabled authentication, tokens that grant more than the
 file, and hosts outside all groups. With --strict, these count as differences.`,
 		Example: `  muster ctl apply cluster.yaml

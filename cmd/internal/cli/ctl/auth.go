@@ -78,7 +78,7 @@ func authDisableCommand(g *globals) *cobra.Command {
 		Short: "Disable authentication",
 		Long: `Disable authentication, which gives full access to any client that can reach a member. Users and
 roles are kept. A cluster that issues its own certificates still requires one, but every enrolled
-machine gets full access.`,
+identity gets full access.`,
 		Example: `  muster ctl --user root auth disable`,
 		RunE: g.runWithArgs(0, "auth disable command does not accept any arguments", func(ctx context.Context, v *invocation, _ []string) error {
 			if _, err := v.open(ctx); err != nil {

@@ -36,11 +36,12 @@ func BackupCommands() []*cobra.Command {
 func backupRoleCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "create-role",
-		Short: "Create the role for a runner that logs in with a password or a certificate",
+		Short: "Create the role for a backup process that logs in with a password or a certificate",
 		Long: `Create the role muster-backup. It may read all keys and the cluster's log, which includes password
 hashes, and may write only the keys under /muster/backup/. The command is safe to repeat.
 
-A runner that enrolls needs only 'muster ctl token create --for backup', which also creates the role.`,
+A backup process that enrolls needs only 'muster ctl token create --for backup', which also creates
+the role.`,
 		Example: `  muster backup create-role --user root
   muster ctl user add backup --user root
   muster ctl user grant-role backup muster-backup --user root`,
@@ -81,10 +82,10 @@ func backupForgetCommand(g *globals) *cobra.Command {
 		Use:   "forget ID|URL",
 		Short: "Stop reporting a retired archive as late",
 		Long: `Remove the cluster's record of an archive that is no longer written, so that it is not reported as
-late or unverified. The archive itself is not touched. Stop its runners first.
+late or unverified. The archive itself is not touched. Stop its backup processes first.
 
-While a runner still writes the archive, the command only ends a report of lost history, or of
-another cluster that wrote to the archive.
+While a backup process still writes the archive, the command only ends a report of lost history, or
+of another cluster that wrote to the archive.
 
 The argument is the archive's ID or its destination, as 'muster ctl doctor' shows them.`,
 		Example: `  muster backup forget s3://backups/old-cluster

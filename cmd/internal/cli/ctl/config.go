@@ -16,7 +16,7 @@ import (
 func configCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "config",
-		Short: "Publish a setting to its readers in stages, and show who uses it",
+		Short: "Roll out a configuration value in stages, and show who uses it",
 		Example: `  muster ctl config publish app/limits limits.json
   muster ctl config status app/limits`,
 	}
@@ -27,8 +27,8 @@ func configCommand(g *globals) *cobra.Command {
 func configStatusCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status KEY",
-		Short: "Show which value each reader of a setting uses",
-		Long: `Show a setting's rollout, if there is one, and the value that each reader uses. Programs that read
+		Short: "Show which value each subscriber of a key uses",
+		Long: `Show a key's rollout, if there is one, and the value that each subscriber uses. Programs that read
 the key with a plain get or watch are not listed.`,
 		Example: `  muster ctl config status app/limits`,
 	}
@@ -51,10 +51,10 @@ func configAbortCommand(g *globals) *cobra.Command {
 	var run rolloutRun
 	cmd := &cobra.Command{
 		Use:   "abort KEY",
-		Short: "Withdraw a setting's offered value",
-		Long: `Withdraw an offered value, and wait until its readers have returned to the stored one, a quarter at
-a time. The command fails if a reader was not seen to return. It succeeds if there is no rollout, so
-a CI job can always run it to clean up.`,
+		Short: "Withdraw a key's candidate value",
+		Long: `Withdraw a candidate value, and wait until its subscribers have returned to the stored one, a
+quarter at a time. The command fails if a subscriber was not seen to return. It succeeds if there is
+no rollout, so a CI job can always run it to clean up.`,
 		Example: `  muster ctl config abort app/limits`,
 	}
 	run.install(g, cmd, func(ctx context.Context, args []string) error {

@@ -29,22 +29,25 @@ func configPublishCommand(g *globals) *cobra.Command {
 	var p publication
 	cmd := &cobra.Command{
 		Use:   "publish KEY FILE",
-		Short: "Offer a value to a key's readers in stages, and store it if all accept",
-		Long: `Show how FILE differs from the key, and offer it to one reader and then to a quarter at a time. The
-key is written only after all have applied the value and are still there. If one refuses it, leaves
-or stays silent, all return to the stored value. If FILE is -, read standard input.
+		Short: "Send a value to a key's subscribers in stages, and store it if all accept",
+		Long: `Show how FILE differs from the key, and send it as a candidate to one subscriber and then to a
+quarter at a time. The key is written only after all have applied the value and are still there. If
+one refuses it, leaves or stays silent, all return to the stored value. If FILE is -, read standard
+input.
 
-Unless the output is a terminal, it names the fields or lines that change, but has no values, and
-they are removed from readers' errors. --dry-run then shows the changed lines, and no others.
+Unless the output is a terminal, the command names the fields or lines that change, but omits their
+values, also from subscribers' errors. --dry-run then shows the changed lines, and no others.
 
-They also return if a check of a healthy instance begins to warn or fail, or if the instance is gone
-without a drain or has failed twice. This covers the instances of the readers that have the value, if
-they run under 'registrar run' or have registered themselves, and all instances of a --service. If
-any is watched, readers that start later get the value together, in one last pause.
+The subscribers also return to the stored value if a check of a healthy instance begins to warn or
+fail, or if the instance is gone without a drain or has failed twice. This covers the instances of
+the subscribers that have the value, if they run under 'registrar run' or have registered
+themselves, and all instances of a --service. If any instance is watched, subscribers that start
+later get the value together, in one last pause.
 
-With --allow-exits, a Python or Node reader may exit with status 0. One reader of each program must
-still stay for a pause: if it exits, the newest copy started since the offer takes over. The value is
-withdrawn if none starts within a pause (at least 10s), or at the third such exit.
+With --allow-exits, a Python or Node subscriber may exit with status 0. One subscriber of each
+program must still stay for a pause: if it exits, the newest replica started since the rollout began
+takes over. The value is withdrawn if none starts within a pause (at least 10s), or at the third
+such exit.
 
 The command does not ask for confirmation. If it is interrupted, repeat it to resume, or run
 'config abort'. A plain 'put' ends the rollout, and takes effect at once.
@@ -64,16 +67,16 @@ the same value; 3 the file is unreadable, empty or too large; 75 another value i
 		"how long each stage must use the value before the next; with checks or --service, the default is "+
 			rollout.CheckDelay.String()+", or longer for slow checks")
 	f.StringArrayVar(&p.services, "service", nil,
-		"let all instances of this `service` veto each stage, besides the readers' own; may be repeated")
+		"let all instances of this `service` veto each stage, besides the subscribers' own; may be repeated")
 	f.BoolVar(&p.allowEmpty, "allow-empty", false, "publish the value even if it is empty or only white space")
 	f.BoolVar(&p.options.AllowExits, "allow-exits", false,
-		"tolerate readers that exit normally, such as recycled workers")
+		"tolerate subscribers that exit normally, such as recycled workers")
 	f.BoolVar(&p.options.ReplaceAbandoned, "replace-abandoned", false,
 		"first withdraw another value whose rollout is abandoned")
 	f.DurationVar(&p.options.Timeout, "timeout", 5*time.Minute,
-		"withdraw the value if a reader is silent for this long; 0 waits forever")
-	f.BoolVar(&p.dryRun, "dry-run", false, "show the changed lines, and offer nothing")
-	f.BoolVar(&p.options.HideErrors, "no-diff", false, "omit the difference and readers' errors altogether")
+		"withdraw the value if a subscriber is silent for this long; 0 waits forever")
+	f.BoolVar(&p.dryRun, "dry-run", false, "show the changed lines, and send no candidate")
+	f.BoolVar(&p.options.HideErrors, "no-diff", false, "omit the difference and subscribers' errors altogether")
 	p.install(g, cmd, p.publish)
 	return cmd
 }

@@ -20,13 +20,13 @@ func doctorCommand(g *globals) *cobra.Command {
 		Long: `Diagnose problems of the cluster, services and hosts, and suggest remedies. The command queries
 every member of the cluster, reads its metrics twice, 1.5 seconds apart, and checks its
 certificates. It also lists the problems of services, hosts, queues and quotas that you may read.
-For root, it adds the problems of enrolled machines and the CA. It says how many critical problems
-you may not see; those do not affect the exit code. It changes no data.
+For root, it adds the problems of identities and the CA. It says how many critical problems you
+may not see; those do not affect the exit code. It changes no data.
 
 A member serves if a linearizable read through it succeeds. If a check could not run, the summary
 says so instead of "All is well".
 
-If --endpoints is a tunnel or a proxy, the members that this machine cannot reach are judged by what
+If --endpoints is a tunnel or a proxy, the members that this host cannot reach are judged by what
 the others report.
 
 The exit code is 1 if the cluster or a link to another data centre has a problem. With --services,

@@ -11,7 +11,7 @@ import (
 func downgradeCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "downgrade",
-		Short: "Prepare the cluster for a downgrade to an earlier version",
+		Short: "Prepare a downgrade in etcd; Muster rejects it and does not need it",
 		Long: `Prepare the cluster for a downgrade to an earlier version. etcd requires this step, but Muster does
 not need it and rejects 'downgrade enable'.
 
@@ -23,7 +23,7 @@ release to restore a backup from before the upgrade.`,
 	}
 	cmd.AddCommand(
 		downgradeStep(g, pb.DowngradeRequest_VALIDATE, "validate 3.6", "Check whether the cluster can be downgraded to a version"),
-		downgradeStep(g, pb.DowngradeRequest_ENABLE, "enable 3.6", "Allow members that run an earlier version to join the cluster"),
+		downgradeStep(g, pb.DowngradeRequest_ENABLE, "enable 3.6", "Start a downgrade in etcd; Muster rejects it"),
 		downgradeStep(g, pb.DowngradeRequest_CANCEL, "cancel", "Cancel a downgrade"),
 	)
 	return cmd

@@ -86,7 +86,12 @@ func (g *globals) register(root *cobra.Command) {
 
 // groupGlobals groups the global flags in the help of a command that has them as its own.
 func groupGlobals(cmd *cobra.Command) {
-	help.Group(cmd, "Usual global flags", "endpoints profile user write-out command-timeout")
+	usual := help.GettingStarted
+	if cmd.Name() == "etcdctl" {
+		usual = "Usual global flags" // as in etcd, -h prints the whole page
+	}
+
+	help.Group(cmd, usual, "endpoints profile user write-out command-timeout")
 	help.Group(cmd, "Credentials and TLS", "password auth-jwt-token cacert cert key insecure-transport insecure-skip-tls-verify")
 	help.Group(cmd, "Connection", "dial-timeout keepalive-* max-request-bytes max-recv-bytes discovery-* insecure-discovery")
 	help.Group(cmd, "Other global flags", "hex debug api")

@@ -18,9 +18,9 @@ import (
 func hostGroupCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "host-group",
-		Short: "Manage the rights of groups of hosts",
-		Long: `Manage the rights of groups of hosts. A group lists the services that its hosts may register, the
-roles of their agents, and the local roles of their programs. A change applies to all connected
+		Short: "Manage the permissions of groups of hosts",
+		Long: `Manage the permissions of groups of hosts. A group lists the services that its hosts may register,
+the roles of their agents, and the local roles of their programs. A change applies to all connected
 hosts within two seconds. These commands require the root role, but an auditor may list.
 
 A program gets the local roles if it calls its host's agent without credentials, from a loopback
@@ -136,9 +136,10 @@ func lostRights(old, next enroll.Rights) string {
 
 func hostGroupListCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
-		Use:     "list",
-		Short:   "List the host groups",
-		Long:    `List the host groups: name, number of hosts and rights. 'identity list' shows each host's group.`,
+		Use:   "list",
+		Short: "List the host groups",
+		Long: `List the host groups: name, number of hosts and permissions. 'identity list' shows each host's
+group.`,
 		Example: `  muster ctl host-group list`,
 		Args:    noArgs(g),
 		RunE: g.runForResult(hostGroupsResult{}, func(ctx context.Context, v *invocation, _ []string) (result, error) {

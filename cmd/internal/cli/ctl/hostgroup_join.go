@@ -25,7 +25,7 @@ func hostGroupJoinCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "join GROUP [NODE...]",
 		Short: "Move enrolled hosts or a token into a group",
-		Long: `Move enrolled hosts into a group, whose rights replace theirs. They need not enroll again. With
+		Long: `Move enrolled hosts into a group, whose permissions replace theirs. They need not enroll again. With
 --token, the token moves with its future hosts, and the present ones that are in no other group.
 
 If one of the hosts has an instance of a service that the group lacks, the command needs --force.`,

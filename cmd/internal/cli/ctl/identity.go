@@ -31,8 +31,8 @@ func identityListCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List the identities",
-		Long: `List the identities: name, state, time of enrollment, expiry of the certificate, rights and token.
-An identity has access until it is revoked, because it can renew even an expired certificate.
+		Long: `List the identities: name, state, time of enrollment, expiry of the certificate, permissions and
+token. An identity has access until it is revoked, because it can renew even an expired certificate.
 "freed" means that an ephemeral host has gone; it may return until another takes its name.`,
 		Example: `  muster ctl identity list
   muster ctl identity list --kind agent --token 3f9a1c07be52`,
@@ -96,7 +96,7 @@ func identityRevokeCommand(g *globals) *cobra.Command {
 		Use:   "revoke KIND:NAME",
 		Short: "End the access of an identity",
 		Long: `End the access of an identity. Its requests are rejected and its streams end, although its
-certificate has not expired. The machine can enroll again only with a new token made for its name.
+certificate has not expired. The host can enroll again only with a new token made for its name.
 
 Revoking a client also revokes the tokens that it created for root, members, backups or one client.
 Its other tokens stay in effect, and the command lists them.

@@ -93,7 +93,7 @@ func memberRemoveCommand(g *globals) *cobra.Command {
 		Use:   "remove <memberID>",
 		Short: "Remove a member permanently",
 		Long: `Remove a member permanently. The member shuts down, and its data directory can no longer be used. To
-reuse the machine, move that directory aside and add the member again.
+reuse the host, move that directory aside and add the member again.
 
 If the member has an administrator of its own, client:admin-on-NAME, that is revoked too, with the tokens
 that it created for root, members, backups or one client. The command lists them, and those that stay.`,

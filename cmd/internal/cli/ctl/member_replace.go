@@ -36,7 +36,7 @@ data directory replaces the dead member of the same name, at any address.`,
 		Example: `  # m2 lost its disk: print its start settings, and wait until it votes
   muster ctl member replace m2
 
-  # m2 moves to another machine
+  # m2 moves to another host
   muster ctl member replace m2 --name=m4 --peer-urls=http://10.0.0.4:2380`,
 		RunE: g.runPrinting(memberAdded{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {

@@ -51,7 +51,7 @@ func PKICommands() []*cobra.Command {
 func pkiStatusCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
-		Short: "Show the CAs, the progress of a rotation and the machines that lag",
+		Short: "Show the CAs, the progress of a rotation and the hosts that lag",
 		Example: `  muster ctl pki status
   muster ctl pki status -w json`,
 		Args: noArgs(g),
@@ -70,7 +70,7 @@ func pkiLifetimeCommand(g *globals) *cobra.Command {
 		Use:   "lifetime [DURATION]",
 		Short: "Show or set how long certificates are valid",
 		Long: `Show or set how long the certificates that the cluster issues are valid, from 10s to 365d. They are
-renewed around half of that time. After a change, connected machines renew theirs at once.
+renewed around half of that time. After a change, connected hosts renew theirs at once.
 
 The lifetime does not limit access, because an expired certificate can be renewed. To end access,
 use 'identity revoke'.`,
@@ -96,9 +96,9 @@ func pkiAddressCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "address [HOST[:PORT]...]",
 		Short: "Show or set the cluster's stable addresses",
-		Long: `Show or replace the cluster's stable addresses: DNS names of the members, or load balancers that pass
-TLS through. They go into the members' certificates, into new tokens, and into the profiles of all
-machines, which then find the cluster even after all members have been replaced or have moved.
+		Long: `Show or replace the cluster's stable addresses: DNS names of the members, or load balancers that
+pass TLS through. They go into the members' certificates, into new tokens, and into the profiles of
+all hosts, which then find the cluster even after all members have been replaced or have moved.
 
 Set the addresses again after a restore or a recovery. Until then, the cluster does not hand them out,
 because it may be a copy for a drill.`,

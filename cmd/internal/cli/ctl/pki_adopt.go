@@ -25,7 +25,7 @@ func pkiAdoptCommand(g *globals) *cobra.Command {
 		Use:   "adopt",
 		Short: "Let a cluster with manually issued certificates issue its own",
 		Long: `Let a cluster with manually issued certificates issue its own, by giving it the CAs that issued
-them. Existing certificates keep working, so machines can then change over one at a time. The cluster
+them. Existing certificates keep working, so hosts can then change over one at a time. The cluster
 must have authentication enabled. The command is safe to repeat.
 
 The directory must contain ca.crt, ca.key, peer-ca.crt and peer-ca.key, as written by

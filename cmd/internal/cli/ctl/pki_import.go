@@ -66,7 +66,8 @@ for, unless --passphrase-file is set.`,
 		}),
 	}
 	cmd.Flags().StringVar(&dir, "data-dir", "", "the stopped member's data directory")
-	cmd.Flags().BoolVar(&reset, "reset", false, "accept CAs from 'pki reset' that replace the member's, after which all machines must enroll again")
+	cmd.Flags().BoolVar(&reset, "reset", false,
+		"accept CAs from 'pki reset' that replace the member's, after which all hosts must enroll again")
 	cmd.Flags().StringArrayVar(&identities, "identity", nil, "file with an age private key, as written by age-keygen; may be repeated")
 	cmd.Flags().StringVar(&passphraseFile, "passphrase-file", "", "file whose first line is the passphrase")
 	return cmd

@@ -25,7 +25,7 @@ func pkiResetCommand(g *globals) *cobra.Command {
 	var recipients []string
 	cmd := &cobra.Command{
 		Use:   "reset FILE --data-dir DIR",
-		Short: "Give a stopped cluster new CAs, after which all machines must enroll again",
+		Short: "Give a stopped cluster new CAs, after which all hosts must enroll again",
 		Long: `Give a stopped cluster new CAs, if the old ones have expired, or their keys are lost or in hostile
 hands. Otherwise use 'pki rotate', which causes no downtime.
 

@@ -41,14 +41,14 @@ func pkiRotateCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rotate",
 		Short: "Replace the cluster's CAs without downtime",
-		Long: `Replace the cluster's CAs without downtime. All machines first trust the new CAs, then get
-certificates from them, and finally stop trusting the old ones. The command continues a rotation
-that is in progress, and otherwise starts one. It is safe to interrupt.
+		Long: `Replace the cluster's CAs without downtime. All hosts first trust the new CAs, then get certificates
+from them, and finally stop trusting the old ones. The command continues a rotation that is in
+progress, and otherwise starts one. It is safe to interrupt.
 
-Before each step, the command waits for the machines that lag, and lists them. A client's profile
+Before each step, the command waits for the hosts that lag, and lists them. A client's profile
 catches up when it is next used. --skip-lagging goes on without agents, links and clients, which
-catch up by themselves when they return. Members are never skipped. Manually issued certificates
-and copies of the old ca.crt stop working.
+catch up by themselves when they return. Members are never skipped. Manually issued certificates and
+copies of the old ca.crt stop working.
 
 So that repeating the command does not start a second rotation by mistake, it needs --again if the
 last rotation's CAs are less than a day old or were never exported, unless a member was removed since.`,
@@ -70,7 +70,8 @@ last rotation's CAs are less than a day old or were never exported, unless a mem
 	f := cmd.Flags()
 	f.DurationVar(&flags.timeout, "timeout", 0, "fail if the rotation is not complete after this time (default: wait indefinitely)")
 	f.BoolVar(&flags.skip, "skip-lagging", false, "go on without the agents, links and clients that lag")
-	f.DurationVar(&flags.grace, "grace", 15*time.Second, "with --skip-lagging, take each step once no machine has caught up for this time")
+	f.DurationVar(&flags.grace, "grace", 15*time.Second,
+		"with --skip-lagging, take each step once no host has caught up for this time")
 	f.BoolVar(&flags.resume, "resume", false, "only finish a rotation that is in progress; succeed if there is none")
 	f.BoolVar(&flags.again, "again", false, "start a rotation even if one has just been completed")
 	return cmd

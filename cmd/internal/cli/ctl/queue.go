@@ -255,7 +255,7 @@ func queueStatsCommand(g *globals) *cobra.Command {
 		Short: "Count a queue's items",
 		Long: `Count a queue's ready, claimed, delayed and dead items and its workers, and show the age of the
 oldest ready item and any pause. The age is accurate only if the producer's clock agrees with this
-machine's clock.
+host's clock.
 
 That age includes the item's delay. The formats json and fields also give the longest time for which
 an item has been ready, unless the server is etcd.`,

@@ -16,8 +16,9 @@ import (
 
 const setHelp = `
 
-The command is safe to repeat. It prints "created", "updated" or "unchanged", and the rights that it
-adds (+) and withdraws (-). With -w json, the field "changed" says whether there is a difference.`
+The command is safe to repeat. It prints "created", "updated" or "unchanged", and the permissions
+that it adds (+) and withdraws (-). With -w json, the field "changed" says whether there is a
+difference.`
 
 func roleSetCommand(g *globals) *cobra.Command {
 	var purpose rolePurpose
@@ -27,9 +28,9 @@ func roleSetCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set <role name>",
 		Short: "Create a role, or replace all of its permissions",
-		Long: `Create a role, or replace all of its permissions in one step. Its holders keep it. --for, --prefix,
---services, --config and --publish are as for 'role add', and --read and --write add other prefixes.
-With --keep, the role also keeps the permissions that it has.` + setHelp,
+		Long: `Create a role, or replace all of its permissions in one step. The users and identities that have the
+role keep it. --for, --prefix, --services, --config and --publish are as for 'role add', and --read
+and --write add other prefixes. With --keep, the role also keeps the permissions that it has.` + setHelp,
 		Example: `  muster ctl role set support --for viewer --prefix docs/
   muster ctl role set shop --for app --services web --read config/ --dry-run
   muster ctl role set shop --keep --config settings/`,
@@ -84,7 +85,7 @@ func hostGroupSetCommand(g *globals) *cobra.Command {
 	var r enroll.SetRequest[enroll.Rights]
 	cmd := &cobra.Command{
 		Use:   "set GROUP",
-		Short: "Create a host group, or replace all of its rights",
+		Short: "Create a host group, or replace all of its permissions",
 		Long: `Create a host group, or replace its services, roles and local roles in one step. What the flags omit
 is withdrawn. The group keeps its hosts and tokens.` + setHelp,
 		Example: `  muster ctl host-group set shop --services web,pay --local-role shop`,

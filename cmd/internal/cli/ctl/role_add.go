@@ -31,19 +31,19 @@ func roleAddCommand(g *globals) *cobra.Command {
   --for metrics   look up all services, as a scraper does to find its targets
   --for operator  diagnose, drain and resume services and hosts, and forget
                   vanished services
-  --for auditor   list everyone's rights, and run 'settings', and 'apply'
+  --for auditor   list everyone's permissions, and run 'settings', and 'apply'
                   without --yes
 
 These grants for 'config publish' work with or without --for:
 
-  --config PREFIX   read the settings under PREFIX, and try offered values
-  --publish PREFIX  write and publish those settings, as a CI job does, and
+  --config PREFIX   read the values under PREFIX, and try their candidates
+  --publish PREFIX  write and publish those values, as a CI job does, and
                     look up all services
 
-The result is an ordinary role with exactly these rights. With these flags, the command prints
-"created", "changed" or "unchanged". It fails if the role already has any other right, as after
-'role grant-permission', or if it would add rights to a role that has holders. A script that extends
-the role later can use 'role set --keep', which is safe to repeat.`,
+The result is an ordinary role with exactly these permissions. With these flags, the command prints
+"created", "changed" or "unchanged". It fails if the role already has any other permission, as after
+'role grant-permission', or if it would add permissions to a role that is already assigned. A script
+that extends the role later can use 'role set --keep', which is safe to repeat.`,
 		Example: `  muster ctl role add app
   muster ctl role add shop --for app --prefix shop/ --services web,pay
   muster ctl role add support --for viewer

@@ -15,7 +15,7 @@ type configGrants struct{ config, publish []string }
 
 func (c *configGrants) register(f *pflag.FlagSet) {
 	f.StringArrayVar(&c.config, "config", nil,
-		"key `prefix` of settings that the role reads and is offered; may be repeated")
+		"key `prefix` of configuration values that the role subscribes to; may be repeated")
 	f.StringArrayVar(&c.publish, "publish", nil,
 		"key `prefix` of settings that the role may write and publish; may be repeated")
 }

@@ -41,7 +41,7 @@ revisions are marked as compacted. Revisions and fencing tokens therefore keep i
 is restored twice. --bump-revision adds a fixed amount instead; 0 keeps the revision and the key history.`,
 		Example: `  muster ctl snapshot restore backup.db --data-dir m1
 
-  # three members: run this on each machine, with its own name and peer URL
+  # three members: run this on each host, with its own name and peer URL
   muster ctl snapshot restore backup.db --data-dir m1 --name m1 \
     --initial-advertise-peer-urls http://a:2380 \
     --initial-cluster m1=http://a:2380,m2=http://b:2380,m3=http://c:2380`,

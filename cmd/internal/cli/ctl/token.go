@@ -18,7 +18,7 @@ import (
 func tokenCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "token",
-		Short: "Create, list and revoke the tokens with which machines enroll",
+		Short: "Create, list and revoke the tokens with which hosts enroll",
 		Long: `Create, list and revoke enrollment tokens. A member, agent, link or client trades a token for an
 identity, whose certificate then renews itself. These commands require the root role, but an auditor
 may list.`,
@@ -34,9 +34,9 @@ func tokenListCommand(g *globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List the tokens that can still be used",
-		Long: `List the tokens that can still be used: ID, kind, name, state, uses, expiry, rights and creator.
-The list includes those that a restore has suspended.
-The cluster does not keep the tokens themselves, so they cannot be shown again.`,
+		Long: `List the tokens that can still be used: ID, kind, name, state, uses, expiry, permissions and
+creator. The list includes those that a restore has suspended. The cluster does not keep the tokens
+themselves, so they cannot be shown again.`,
 		Example: `  muster ctl token list
   muster ctl token list --all -w json`,
 		Args: noArgs(g),
@@ -68,8 +68,8 @@ func tokenRevokeCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "revoke ID|TOKEN",
 		Short: "Revoke a token",
-		Long: `Revoke a token. Machines that have already enrolled with it keep their identities; revoke those
-with 'identity revoke'. Only the token's ID is sent to the cluster.`,
+		Long: `Revoke a token. Hosts that have already enrolled with it keep their identities; revoke those with
+'identity revoke'. Only the token's ID is sent to the cluster.`,
 		Example: `  muster ctl token revoke 3f9a1c07be52`,
 		RunE: g.runForResult(tokensResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
 			if len(args) != 1 {
@@ -97,7 +97,7 @@ func tokenReinstateCommand(g *globals) *cobra.Command {
 		Use:   "reinstate ID|TOKEN",
 		Short: "Make a fleet's token work again, or for longer",
 		Long: `Extend a token for several hosts, up to 30 days after its expiry, or end its suspension after a
-restore or recovery. Its secret, rights and uses stay the same, so machine images need no change.
+restore or recovery. Its secret, permissions and uses stay the same, so machine images need no change.
 A revoked token cannot be reinstated.
 
 Without --ttl, a suspended token keeps an expiry that is still ahead. Any other gets its previous

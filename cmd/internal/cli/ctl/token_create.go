@@ -45,18 +45,18 @@ func tokenCreateCommand(g *globals) *cobra.Command {
 		Short: "Create a token",
 		Long: `Create a token. Only the token is printed on standard output; its ID, its expiry and the command
 that uses it are printed on standard error. Keep the token secret until it is spent. Its expiry
-limits only the enrollment: a machine that has enrolled has access until it is revoked.
+limits only the enrollment: a host that has enrolled has access until it is revoked.
 
 An agent may read the registry, and register its own host's instances of the --services. A client,
 such as an application or an operator's laptop, has the permissions of its roles. A member receives
-the CA keys, and with them full control of the cluster. A backup runner is a client with the role
+the CA keys, and with them full control of the cluster. A backup process is a client with the role
 muster-backup, which --for backup creates: it may read everything, but write only its own status.
 
-With --group, agents have the rights of a host group, which can change later. With --ephemeral, a
-new host may take the name of one that has gone, as autoscaled hosts and pods need to.
+With --group, agents have the permissions of a host group, which can change later. With --ephemeral,
+a new host may take the name of one that has gone, as autoscaled hosts and pods need to.
 
 A token with --name enrolls only that name, and replaces an identity that already has it. Use one
-for a machine that was reinstalled or revoked, or to change the rights of an enrolled machine. The
+for a host that was reinstalled or revoked, or to change the permissions of an enrolled host. The
 token keeps that identity's services unless --services is given, and its roles unless --role or
 --no-roles is given.`,
 		Example: `  muster ctl token create --for member --uses 2
@@ -107,19 +107,21 @@ token keeps that identity's services unless --services is given, and its roles u
 	}
 	f := cmd.Flags()
 	f.StringVar(&t.kind, "for", "", "what enrolls with the token: member, agent, link, client or backup")
-	f.StringVar(&t.name, "name", "", "the only name that may enroll; the machine replaces any identity of that name (default: any name that is not taken)")
+	f.StringVar(&t.name, "name", "",
+		"the only name that may enroll; the host replaces any identity of that name (default: any name that is "+
+			"not taken)")
 	f.StringSliceVar(&t.roles, "role", nil, "role to grant; only a client can have root; may be repeated (default: none, or those of the identity that --name replaces)")
 	f.BoolVar(&t.noRoles, "no-roles", false, "do not keep the roles of the identity that --name replaces")
 	f.StringSliceVar(&t.services, "services", nil, "services that an agent may register: "+serviceForms+" (default: all, or those of the identity that --name replaces)")
-	f.StringVar(&t.group, "group", "", "host group whose rights the agents get, in place of --services and --role")
+	f.StringVar(&t.group, "group", "", "host group whose permissions the agents get, in place of --services and --role")
 	f.BoolVar(&t.ephemeral, "ephemeral", false, "free an agent's name when its host leaves or is lost, so that a new host can take it")
 	f.DurationVar(&t.freeAfter, "free-after", enroll.DefaultFreeAfter,
 		"with --ephemeral: how long a host must have been lost, not counting outages of the cluster")
-	f.IntVar(&t.uses, "uses", 1, "number of machines that may enroll")
+	f.IntVar(&t.uses, "uses", 1, "number of hosts that may enroll")
 	f.DurationVar(&t.ttl, "ttl", time.Hour, "time until the token expires, up to 365d")
 	t.link.addFlags(f)
 	help.Group(cmd, "Token", "for name uses ttl")
-	help.Group(cmd, "Rights", "group services role no-roles ephemeral free-after")
+	help.Group(cmd, "Permissions", "group services role no-roles ephemeral free-after")
 	help.Group(cmd, "Links", "dc own-dc writer keys")
 	complete(cmd, "for", "member", "agent", "link", "client", forBackup)
 	return cmd

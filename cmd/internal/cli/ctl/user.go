@@ -37,7 +37,7 @@ func userAddCommand(g *globals) *cobra.Command {
 		Use:   "add <user name or user:password>",
 		Short: "Add a user",
 		Long: `Add a user. The command prompts for the password, because a password on the command line is visible
-to other users of the machine.`,
+to other users of the host.`,
 		Example: `  muster ctl user add alice
   # a user that authenticates with a client certificate of that common name
   muster ctl user add web-1 --no-password

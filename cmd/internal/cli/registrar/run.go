@@ -127,7 +127,7 @@ A lone unnamed port is named http if a plain HTTP check requests it.`,
 	fs.BoolVar(&f.worker, "worker", false, "register a service without a port")
 	fs.StringVar(&f.ns, "ns", "", "namespace; also spelled --namespace (default \"default\")")
 	config.Alias(fs, "namespace", "ns")
-	fs.StringVar(&f.id, "id", "", "instance id (default NODE-NAME, or NODE-NAME-PORT for a second copy on a host)")
+	fs.StringVar(&f.id, "id", "", "instance id (default NODE-NAME, or NODE-NAME-PORT for a second replica on a host)")
 	fs.StringVar(&f.node, "node", "",
 		"node name (default that of this host's agent, if it is the endpoint, else the host name)")
 	fs.StringVar(&f.addr, "addr", "", "address to register: IP, host name, iface:NAME or cidr:PREFIX (default the local address used to reach the cluster)")
@@ -158,8 +158,9 @@ A lone unnamed port is named http if a plain HTTP check requests it.`,
 	fs.StringVar(&f.leaseFile, "lease-file", "", "file in which to save the lease ID, so that the lease can be reused after a crash")
 	fs.StringVar(&f.apiUnix, "api-unix", "", "Unix socket on which to accept the command's status updates for ttl checks")
 	fs.StringVar(&f.apiHTTP, "api-http", "", "loopback host:port on which to accept the command's status updates for ttl checks (default a free port, if there is a ttl check)")
-	help.Group(cmd, "Service", "name port worker addr ns id node tag meta version weight priority")
-	help.Group(cmd, "Health checks", "check check-* fall rise early-detection api-*")
+	help.Group(cmd, help.GettingStarted, "name port worker check endpoints enroll-file")
+	help.Group(cmd, "Service", "addr ns id node tag meta version weight priority")
+	help.Group(cmd, "Health checks", "check-* fall rise early-detection api-*")
 	help.Group(cmd, "Stopping", "drain-delay stop-signal kill-mode stop-timeout ttl lease-file")
 	store.add(cmd)
 	return cmd

@@ -64,7 +64,7 @@ Flags override the environment, and the environment overrides the file.
 
 On a terminal, the member prints its addresses once it is ready. A single member
 on loopback without TLS then logs only warnings, unless a --log flag is given.`,
-		Example: `  # one member on this machine, for development
+		Example: `  # one member on this host, for development
   muster server
 
   # the first member of a secure cluster, and each further one

@@ -29,6 +29,7 @@ func Install(root *cobra.Command) {
 		if len(sections) > 0 && sections[0].Title == GettingStarted && slices.Contains(args, "-h") {
 			p.text(cmd.Short)
 			p.synopsis(cmd)
+			p.commandNames(cmd)
 			p.flags(sections[:1])
 			p.wrap("\n", fmt.Sprintf("Use '%s --help' for the description and all flags.", cmd.CommandPath()), 0)
 			return
@@ -74,7 +75,7 @@ func newPage(w io.Writer) page {
 	return page{w, defaultWidth}
 }
 
-// synopsis writes the forms, examples and subcommands of cmd.
+// synopsis writes the forms and examples of cmd.
 func (p page) synopsis(cmd *cobra.Command) {
 	fmt.Fprintln(p.w, "Usage:")
 	for _, line := range UseLines(cmd) {
@@ -86,19 +87,54 @@ func (p page) synopsis(cmd *cobra.Command) {
 	if cmd.HasExample() {
 		fmt.Fprintf(p.w, "\nExamples:\n%s\n", cmd.Example)
 	}
-	for _, group := range append(slices.Clone(cmd.Groups()), &cobra.Group{Title: "Commands:"}) {
-		var entries []Entry
-		for _, sub := range cmd.Commands() {
-			if sub.GroupID == group.ID && sub.IsAvailableCommand() {
-				entries = append(entries, Entry{sub.Name(), sub.Short})
-			}
-		}
-		p.list(group.Title, entries)
+}
+
+// commands writes the subcommands of cmd with their summaries, in their groups.
+func (p page) commands(cmd *cobra.Command) {
+	for _, group := range commandGroups(cmd) {
+		p.list(group.Title, subcommands(cmd, group))
 	}
+}
+
+// commandNames is the short form of commands. If cmd has so many subcommands that they are grouped,
+// it writes only the names in each group.
+func (p page) commandNames(cmd *cobra.Command) {
+	if len(cmd.Groups()) == 0 {
+		p.commands(cmd)
+		return
+	}
+
+	var rows []Entry
+	for _, group := range commandGroups(cmd) {
+		var names []string
+		for _, sub := range subcommands(cmd, group) {
+			names = append(names, sub.Term)
+		}
+		if len(names) > 0 {
+			rows = append(rows, Entry{group.Title, strings.Join(names, ", ")})
+		}
+	}
+	p.list("Commands:", rows)
+}
+
+// commandGroups returns the groups of cmd, followed by one for the subcommands that have none.
+func commandGroups(cmd *cobra.Command) []*cobra.Group {
+	return append(slices.Clone(cmd.Groups()), &cobra.Group{Title: "Commands:"})
+}
+
+// subcommands returns the names and summaries of the visible subcommands of cmd in a group.
+func subcommands(cmd *cobra.Command, group *cobra.Group) (entries []Entry) {
+	for _, sub := range cmd.Commands() {
+		if sub.GroupID == group.ID && sub.IsAvailableCommand() {
+			entries = append(entries, Entry{sub.Name(), sub.Short})
+		}
+	}
+	return entries
 }
 
 func (p page) usage(cmd *cobra.Command) {
 	p.synopsis(cmd)
+	p.commands(cmd)
 	p.flags(Sections(cmd))
 	if inherited := visible(cmd.InheritedFlags()); len(inherited) > 0 {
 		if options := optionsCommand(cmd); options != nil {

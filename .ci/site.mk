@@ -1,4 +1,5 @@
-# The manual's site, which needs Node.js. Its pages are docs/, and its configuration is site/.
+# The manual's site, which needs Node.js. Its pages are docs/, ARCHITECTURE.md and CHANGELOG.md, and
+# its configuration is site/.
 
 ##@ Site
 

@@ -3,7 +3,7 @@ import { join, resolve } from 'node:path'
 import { defineConfig } from 'vitepress'
 import { findDeadLinks } from '../src/deadLinks.ts'
 import { markdown } from '../src/markdown.ts'
-import { base, docs, output, renameIndex, repository, root } from '../src/paths.ts'
+import { base, docs, notPages, output, repository, root, sitePath } from '../src/paths.ts'
 import { search } from '../src/search.ts'
 import { readSidebar } from '../src/sidebar.ts'
 
@@ -15,9 +15,9 @@ export default defineConfig({
   description: 'Service discovery and coordination in one binary',
   head: [['link', { rel: 'icon', href: logo }]],
   base,
-  srcDir: docs,
-  srcExclude: ['testdata/**'],
-  rewrites: renameIndex,
+  srcDir: root,
+  srcExclude: notPages,
+  rewrites: sitePath,
   outDir: output,
   cacheDir: 'node_modules/.cache/vitepress',
   metaChunk: true,

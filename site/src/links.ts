@@ -2,15 +2,16 @@
 
 import { posix } from 'node:path'
 import type { MarkdownEnv, MarkdownRenderer } from 'vitepress'
-import { sources } from './paths.ts'
+import { isPage, sitePath, sourceFolder, sources } from './paths.ts'
 
-/** Returns the site's form of a link on a page, whose path is relative to docs/. */
+/** Returns the site's form of a link on a page, given by its path on the site. */
 export function siteLink(link: string, page: string): string {
   if (/^([a-z]+:|#)/.test(link)) return link
 
-  const target = posix.join('docs', posix.dirname(page), link)
-  const isPage = /^docs\/(?!testdata\/).*\.md(#|$)/.test(target)
-  return isPage ? target.slice('docs'.length).replace(/\/README\.md/, '/') : sources + target
+  const target = posix.join(sourceFolder(page), link)
+  const [file] = target.split('#')
+  if (!isPage(file)) return sources + target
+  return `/${sitePath(file)}`.replace(/\/index\.md$/, '/') + target.slice(file.length)
 }
 
 export function rewriteLinks(md: MarkdownRenderer): void {

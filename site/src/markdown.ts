@@ -2,6 +2,7 @@
 
 import GithubSlugger from 'github-slugger'
 import type { MarkdownOptions, MarkdownRenderer } from 'vitepress'
+import { markCodeWords } from './code.ts'
 import { rewriteLinks } from './links.ts'
 import { markTableCells } from './tables.ts'
 
@@ -9,6 +10,7 @@ export const markdown: MarkdownOptions = {
   attrs: { disable: true }, // braces are text
   config(md) {
     md.disable('emoji') // so are colons
+    md.use(markCodeWords) // before keepTextLiteral, which escapes its result
     md.use(useGitHubAnchors).use(keepTextLiteral).use(normalizeFences)
     md.use(drawDiagrams).use(rewriteLinks).use(markTableCells)
   },

@@ -1,7 +1,7 @@
 // Where the site's sources and results are. npm runs every script in site/.
 
-import { readFileSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { readdirSync, readFileSync } from 'node:fs'
+import { join, posix, resolve } from 'node:path'
 
 export const root = resolve('..')
 export const docs = join(root, 'docs')
@@ -16,7 +16,29 @@ export const repository = `https://${readFileSync(join(root, 'go.mod'), 'utf8').
 /** The prefix of a file's address in the repository. GitHub redirects it for a directory. */
 export const sources = `${repository}/blob/main/`
 
-/** Makes README.md the index of its folder. */
-export function renameIndex(path: string): string {
-  return path.replace(/(^|\/)README\.md$/, '$1index.md')
+/** The pages outside docs/, and their paths on the site. */
+const rootPages = new Map([
+  ['ARCHITECTURE.md', 'architecture.md'],
+  ['CHANGELOG.md', 'changelog.md'],
+])
+
+/** Patterns for everything in the repository that is not a page. */
+export const notPages = readdirSync(root)
+  .filter((name) => name !== 'docs' && !rootPages.has(name))
+  .concat('docs/testdata')
+  .flatMap((name) => [name, `${name}/**`])
+
+/** Reports whether the site renders a file, whose path is relative to the repository. */
+export function isPage(file: string): boolean {
+  return rootPages.has(file) || /^docs\/(?!testdata\/).*\.md$/.test(file)
+}
+
+/** Returns the path on the site of a page in the repository. README.md is the index of its folder. */
+export function sitePath(file: string): string {
+  return rootPages.get(file) ?? file.replace(/^docs\//, '').replace(/(^|\/)README\.md$/, '$1index.md')
+}
+
+/** Returns the repository's folder that holds a page of the site. */
+export function sourceFolder(page: string): string {
+  return [...rootPages.values()].includes(page) ? '.' : posix.join('docs', posix.dirname(page))
 }

@@ -8,7 +8,7 @@ const link = /\[([^\]]+)\]\(([^)]+)\)/g
 function readLinks(text: string): DefaultTheme.SidebarItem[] {
   return [...text.matchAll(link)].map(([, label, target]) => ({
     text: label.replaceAll('`', '').replace(/^from /, 'From '),
-    link: siteLink(target, 'README.md'),
+    link: siteLink(target, 'index.md'),
   }))
 }
 

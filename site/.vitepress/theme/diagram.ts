@@ -35,6 +35,7 @@ async function draw(figure: HTMLElement, source: string, dark: boolean): Promise
 
   const svg = figure.querySelector('svg')!
   svg.style.minWidth = `${svg.viewBox.baseVal.width * minScale}px`
+  svg.style.minHeight = `${svg.viewBox.baseVal.height * minScale}px`
 }
 
 export const MermaidDiagram = defineComponent({

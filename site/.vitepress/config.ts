@@ -37,6 +37,7 @@ export default defineConfig({
     resolve: { alias: { vue: resolve('node_modules/vue') } },
     // For the same reason, the preview cannot prebundle the theme's dependencies, and need not.
     plugins: [{ name: 'no-prebundling', configResolved: (config) => void config.optimizeDeps.include?.splice(0) }],
+    optimizeDeps: { entries: [] }, // the repository's HTML files are not part of the site
     build: { chunkSizeWarningLimit: 2000 }, // in kB, for the search index
   },
 

@@ -127,9 +127,9 @@ Lists are aligned columns if you type the command at a shell and choose no forma
 'ssh -t' or sudo, and with -w simple, they are plain lines with nothing shortened. NO_COLOR turns
 colours off, and COLUMNS overrides the terminal's width.
 
-Exit codes: 0 success, 1 failure, 2 no connection, 3 invalid input, 4 unsupported flag value, 5
-interrupted by the server, 10 difference found by --check, 75 lock taken, 128 invalid arguments, 130
-and 143 terminated by a signal.`,
+Exit codes: 0 success, 1 or 2 failure or no connection (as in etcdctl), 3 invalid input, 4
+unsupported flag value, 5 interrupted by the server, 10 difference found by --check, 75 lock taken,
+128 invalid arguments, 130 and 143 terminated by a signal.`,
 		Example: `  # write a key, read it and watch it
   muster ctl put greeting hello
   muster ctl get greeting

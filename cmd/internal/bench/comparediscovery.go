@@ -120,6 +120,7 @@ func (c *registryComparison) measure(ctx context.Context, kind, dir string) (err
 		return err
 	}
 	defer func() { err = errors.Join(err, d.remove()) }()
+	d.ready = d.checkRegistry
 	if kind == kindConsul {
 		d.ready = d.checkLeader
 	}
@@ -165,6 +166,12 @@ func newConsul(binary, dir string, core int) (*serverProcess, error) {
 		return nil, err
 	}
 	return &serverProcess{kind: kindConsul, args: []string{binary, "agent", "-config-file", file}, addr: addrs[0], dns: addrs[1], dir: dir, core: core}, nil
+}
+
+// checkRegistry succeeds once a member serves the registry's routes, which is later than etcd's API.
+func (d *registryServer) checkRegistry(ctx context.Context) error {
+	_, err := d.do(ctx, http.MethodGet, "/v1/services", nil)
+	return err
 }
 
 func (d *registryServer) checkLeader(ctx context.Context) error {

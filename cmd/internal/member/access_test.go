@@ -101,12 +101,13 @@ func routes() map[string]route {
 		"GET /v1/inspect/events":          {"-ooo", "/v1/inspect/events", ""},
 		"GET /v1/inspect/problems":        {"-ooo", "/v1/inspect/problems", ""},
 		// These routes succeed for any authenticated caller, but omit what the caller may not read.
-		"GET /v1/inspect/keys":    {"-ooo", "/v1/inspect/keys", ""},
-		"GET /v1/inspect/deleted": {"-ooo", "/v1/inspect/deleted", ""},
-		"GET /v1/inspect/locks":   {"-ooo", "/v1/inspect/locks", ""},
-		"GET /v1/inspect/queues":  {"-ooo", "/v1/inspect/queues", ""},
-		"GET /v1/inspect/topics":  {"-ooo", "/v1/inspect/topics", ""},
-		"GET /v1/inspect/hosts":   {"-ooo", "/v1/inspect/hosts", ""},
+		"GET /v1/inspect/keys":     {"-ooo", "/v1/inspect/keys", ""},
+		"GET /v1/inspect/deleted":  {"-ooo", "/v1/inspect/deleted", ""},
+		"GET /v1/inspect/deletion": {"-ooo", "/v1/inspect/deletion", ""},
+		"GET /v1/inspect/locks":    {"-ooo", "/v1/inspect/locks", ""},
+		"GET /v1/inspect/queues":   {"-ooo", "/v1/inspect/queues", ""},
+		"GET /v1/inspect/topics":   {"-ooo", "/v1/inspect/topics", ""},
+		"GET /v1/inspect/hosts":    {"-ooo", "/v1/inspect/hosts", ""},
 
 		// These routes also accept a caller who may read only some instances of the host.
 		"GET /v1/inspect/host":         {"-xxo", "/v1/inspect/host?name=h1", ""},

@@ -230,6 +230,7 @@ func TestExplainReportsMemberDowntime(t *testing.T) {
 	i := incident{t, m3, m1}
 	i.answers("overview", `"missing":[]`)
 	incident{t, m2, m1}.ctl("put", "k", "v")
+	incident{t, m2, m1}.ctl("put", "k", "w") // only the journal has the author of an overwritten value
 	holder := i.hold("job", "4")
 	m3.Stop(t)
 	i.says("explain lock job", "lease expired…had used member m3, which was unreachable…Timeline…Member m3 stopped answering…Limits…Member m3 did not answer")

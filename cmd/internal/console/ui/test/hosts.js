@@ -71,7 +71,7 @@ test('hosts and services', async (t) => {
   await t.test('a drain warns about the last healthy instance of a protected service', async () => {
     await cluster.ctl('service', 'set', 'web', '--protect-threshold=0.6')
     await setHealth(cluster, 'web', 'web-3', 'critical', 'disk full')
-    assert.match(await drainWarning('last-instance', 'services', { service: 'web' }), /last healthy instance of web/)
+    assert.match(await drainWarning('last-instance', 'services', { service: 'web', q: 'h2' }), /last healthy instance of web/)
     assert.match(await drainWarning('last-instance', 'hosts', { host: 'h2' }), /: db,.*last healthy.*: web$/)
     assert.equal(await drainWarning('last-instance', 'hosts', { host: 'h3' }), '')
     await setHealth(cluster, 'web', 'web-3', 'passing', '')

@@ -203,11 +203,12 @@ test('the console is accurate', async (t) => {
   })
 
   await t.test("an incident keeps its cause, and appears in the history of each instance's host", async () => {
-    const [second, first] = await staged
+    const [third, second, first] = await staged
     await shows('disk full', 'history', { service: 'pay', kind: 'incident' })
-    assert.match(String(await rows()), new RegExp(`${clock(second.time)}.*out of memory.*${clock(first.time)}.*disk full`, 's'))
+    const causes = `${clock(third.time)}.*no database.*${clock(second.time)}.*out of memory.*${clock(first.time)}.*disk full`
+    assert.match(String(await rows()), new RegExp(causes, 's'))
     await tab.visit('history', { host: 'p1', kind: 'incident' })
-    await until(async () => /^(?!.*disk full).*pay is degraded/s.test(String(await rows())))
+    await until(async () => /^(?!.*(disk full|out of memory)).*no database/s.test(String(await rows())))
 
     await tab.visit('overview')
     const problem = entry(tab, 'service_degraded', { service: 'pay' })

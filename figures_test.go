@@ -70,7 +70,8 @@ func ratios(t *testing.T, heading, column, except string) (numbers []float64) {
 		}
 	}
 	if len(numbers) < 5 {
-		t.Fatalf("measurements.md has %d rows in the column %q under %q, want at least 5", len(numbers), column, heading)
+		t.Fatalf("measurements.md has %d rows in the column %q under %q, want at least 5",
+			len(numbers), column, heading)
 	}
 	slices.Sort(numbers)
 	return numbers

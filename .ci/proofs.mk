@@ -58,7 +58,7 @@ kills: ## Kill members of a loaded cluster at random (KILLS=200 SEED=n)
 	$(GO) test -c -o $(BIN)/chaos ./internal/test/chaos
 	@$(BIN)/chaos -test.run '^TestKills' -test.v -test.timeout 0 -kills=$(KILLS) $(CHAOS_SEED) $(ARGS)
 
-backup-chaos: ## Kill members and backup runners, then restore 1,000 revisions (KILLS=200 SEED=n)
+backup-chaos: ## Kill members and backup processes, then restore 1,000 revisions (KILLS=200 SEED=n)
 	$(GO) test ./internal/test/backupchaos -v -count=1 -timeout 0 -args -kills=$(KILLS) $(CHAOS_SEED)
 
 chaos: ## Inject all fault types; needs root or user namespaces (TIME=10m SEED=n ARGS=-faults=cut)

@@ -46,7 +46,7 @@ newcomer-test: is-root build ## Run the README's two commands as an ordinary use
 	GO=$(GO) .ci/install newcomer
 	GO=$(GO) .ci/newcomer
 
-release-check: ## Run a bounded version of each long proof, or resume; needs root (ONLY=regexp)
+release-check: ## Run a bounded version of each long-running test, or resume; needs root (ONLY=regexp)
 	@GO=$(GO) .ci/prerequisites '$(ONLY)'
 	@GO=$(GO) .ci/install $(if $(filter .,$(ONLY)),all) || echo "the proofs that need these programs will fail"
 	@.ci/release-check '$(ONLY)'

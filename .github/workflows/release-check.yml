@@ -1,4 +1,4 @@
-name: Long proofs
+name: Long-running tests
 on:
   schedule:
     - cron: "17 3 * * 1"

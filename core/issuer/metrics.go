@@ -19,9 +19,13 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 		return c
 	}
 	m := &metrics{
-		enrollments: counter("muster_enrollments_total", "Machines that enrolled through this member, by kind: member, agent, link or client.", "kind"),
-		refusals:    counter("muster_enrollment_refusals_total", "Requests to enroll or renew that this member refused, by reason, such as token-expired or name-taken.", "code"),
-		renewals:    counter("muster_enrollment_renewals_total", "Certificates that this member renewed, including its own, by the kind of machine.", "kind"),
+		enrollments: counter("muster_enrollments_total",
+			"Identities that enrolled through this member, by kind: member, agent, link or client.", "kind"),
+		refusals: counter("muster_enrollment_refusals_total",
+			"Requests to enroll or renew that this member refused, by reason, such as token-expired or name-taken.",
+			"code"),
+		renewals: counter("muster_enrollment_renewals_total",
+			"Certificates that this member renewed, including its own, by the kind of identity.", "kind"),
 	}
 	return m, errors.Join(errs...)
 }

@@ -39,7 +39,9 @@ func (c *Config) addTLSFlags(fs *pflag.FlagSet) {
 	fs.Var(List(&c.TLS.CipherSuites, "names"), "cipher-suites", "cipher suites for TLS 1.2 (default: the Go defaults)")
 	fs.StringVar(&c.TLS.MinVersion, "tls-min-version", c.TLS.MinVersion, "minimum TLS version: TLS1.2 or TLS1.3 (default TLS1.2)")
 	fs.StringVar(&c.TLS.MaxVersion, "tls-max-version", c.TLS.MaxVersion, "maximum TLS version: TLS1.2 or TLS1.3 (default: the newest supported)")
-	fs.Var(List(&c.HostWhitelist, "names"), "host-whitelist", "additional host names to accept in plain HTTP requests (*: any); IP addresses, advertised names, this machine's name and the names in its certificates are always accepted")
+	fs.Var(List(&c.HostWhitelist, "names"), "host-whitelist",
+		"additional host names to accept in plain HTTP requests (*: any); IP addresses, advertised names, "+
+			"this host's name and the names in its certificates are always accepted")
 	fs.StringVar(&c.InitialRootPasswordFile, "initial-root-password-file", c.InitialRootPasswordFile, "bootstrap the cluster with authentication enabled, using the first line of this file as the root password")
 	fs.BoolVar(&c.AllowInsecure, "allow-insecure", c.AllowInsecure, "serve the network without TLS, "+
 		"and without authenticating clients or peers; anyone who can connect may then read and write all data")

@@ -22,7 +22,7 @@ func (c *Config) addJoinFlags(fs *pflag.FlagSet) {
 	fs.Var(List(&c.JoinOthers, "urls"), "join-others", "peer URLs at which further members may run, which are asked if --join leads to no cluster; unlike those in --join, they need not respond")
 	fs.IntVar(&c.JoinExpect, "join-expect", c.JoinExpect, "bootstrap only once this `number` of members in --join and --join-others, including this one, have responded that they have no data")
 	fs.StringVar(&c.JoinTokenFile, "join-token-file", c.JoinTokenFile, "file with secrets shared by all members, one per line; this member authenticates with the first secret and accepts any of them. "+
-		"Without this flag or --peer-client-cert-auth, only members on this machine can use --join")
+		"Without this flag or --peer-client-cert-auth, only members on this host can use --join")
 }
 
 func (c *Config) validateJoin() (errs []error) {

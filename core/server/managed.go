@@ -42,7 +42,8 @@ type managedState struct {
 }
 
 func (c *Config) addManagedFlags(fs *pflag.FlagSet) {
-	fs.StringVar(&c.Init, "init", c.Init, "create a secure cluster on this machine's `address[:port]`, with CAs, TLS, authentication, automatic compaction and an admin profile; "+
+	fs.StringVar(&c.Init, "init", c.Init, "create a secure cluster on this host's `address[:port]`, "+
+		"with CAs, TLS, authentication, automatic compaction and an admin profile; "+
 		"peers use the next port; safe to repeat")
 	fs.Var(List(&c.ClusterAddresses, "addresses"), "cluster-address", "with --init: DNS name or load balancer, as host[:port], that leads to the members; "+
 		"it goes into certificates, tokens and profiles; 'muster ctl pki address' changes it later")

@@ -241,12 +241,12 @@ var Kinds = [...]Kind{
 		Contents: "A Consul session. Its ID begins with a hash of its user's name.",
 	},
 	{
-		Prefix: BackupRecords, Path: "ID", Writer: "backup runners",
+		Prefix: BackupRecords, Path: "ID", Writer: "backup processes",
 		Contents: "The state of a backup archive.",
 	},
 	{
-		Prefix: BackupLocks, Path: "ID/…", Writer: "backup runners",
-		Contents: "The lock that chooses an archive's runner.",
+		Prefix: BackupLocks, Path: "ID/…", Writer: "backup processes",
+		Contents: "The lock that chooses an archive's backup process.",
 	},
 }
 

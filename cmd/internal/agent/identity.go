@@ -35,7 +35,8 @@ type enrollConfig struct {
 }
 
 func (e *enrollConfig) declare(f *pflag.FlagSet) {
-	f.StringVar(&e.file, "enroll-file", "", "file with a token from 'muster ctl token create --for agent', needed only for the first start, or to change the host's rights (default: $MUSTER_ENROLL_TOKEN)")
+	f.StringVar(&e.file, "enroll-file", "", "file with a token from 'muster ctl token create --for agent', "+
+		"needed only for the first start, or to change the host's permissions (default: $MUSTER_ENROLL_TOKEN)")
 }
 
 // loadIdentity reads the identity and the token, if there are any.

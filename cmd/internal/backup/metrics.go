@@ -20,10 +20,11 @@ func newMetrics(reg prometheus.Registerer, lag func() float64) *metrics {
 	}, lag)
 	m := &metrics{
 		active: with.NewGauge(prometheus.GaugeOpts{
-			Name: "muster_backup_active", Help: "Whether this runner writes the archive (1) or not (0).",
+			Name: "muster_backup_active", Help: "Whether this backup process writes the archive (1) or not (0).",
 		}),
 		lastUpload: with.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "muster_backup_last_upload_timestamp_seconds", Help: "Unix time of this runner's last upload of each kind: segment (of the log) or base (the whole state).",
+			Name: "muster_backup_last_upload_timestamp_seconds",
+			Help: "Unix time of this process's last upload of each kind: segment (of the log) or base (full snapshot).",
 		}, []string{"kind"}),
 		lastVerification: with.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "muster_backup_last_verification_timestamp_seconds", Help: "Unix time of the archive's last verification with each result, ok or failed; 0 if there was none.",
@@ -35,7 +36,7 @@ func newMetrics(reg prometheus.Registerer, lag func() float64) *metrics {
 			Name: "muster_backup_uploaded_bytes_total", Help: "Size of the uploaded objects as stored, by kind: segment or base.",
 		}, []string{"kind"}),
 		timelines: with.NewCounter(prometheus.CounterOpts{
-			Name: "muster_backup_timelines_started_total", Help: "Number of timelines that this runner has started.",
+			Name: "muster_backup_timelines_started_total", Help: "Number of timelines that this process has started.",
 		}),
 	}
 	for _, o := range operations {

@@ -28,7 +28,7 @@ func Command() *cobra.Command {
 		Short: "Measure a server's throughput, latency and cost per operation",
 		Long: `Measure a server's throughput, latency and cost per operation.
 
-If the endpoint is on this machine, the CPU time and memory of the process that listens
+If the endpoint is on this host, the CPU time and memory of the process that listens
 on it are measured too. Ctrl-C stops the run and prints the results so far.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },

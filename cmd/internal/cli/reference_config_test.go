@@ -76,8 +76,9 @@ MUSTER_ENDPOINTS. [The command "registrar run"](commands.md#muster-registrar-run
 the variables for all of those credentials are ignored. The logging settings fall back on variables such as MUSTER_LOG_LEVEL.`,
 	},
 	{
-		title: "Backup runner", command: "backup run", variable: prefixed("MUSTER_BACKUP_"),
-		intro: `A runner has no file. If a flag gives any credential for the cluster, the variables for all of those credentials are ignored.
+		title: "Backup process", command: "backup run", variable: prefixed("MUSTER_BACKUP_"),
+		intro: `A backup process has no file. If a flag gives any credential for the cluster,
+the variables for all of those credentials are ignored.
 The logging settings fall back on variables such as MUSTER_LOG_LEVEL. S3 keys come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.`,
 	},
 }
@@ -93,7 +94,7 @@ func TestConfigurationReference(t *testing.T) {
 	b.WriteString(prose(`# Configuration
 
 This page lists the settings of the [server](#server), the [agent](#agent), the [registrar](#registrar), the [link](#link) and the
-[backup runner](#backup-runner). [Commands](commands.md) has the flags of all other commands.
+[backup process](#backup-process). [Commands](commands.md) has the flags of all other commands.
 
 A flag overrides an environment variable, which overrides the configuration file, which overrides the default. An empty variable counts
 as unset. A duration may be written as "90s", "2d" or a number of seconds, and a size as "2MiB". Most lists are separated by commas.
@@ -144,7 +145,8 @@ character. A mistyped file in "--services-dir" does not stop the agent, which ke
 	}
 	b.WriteString(prose(`## Sections of the files
 
-The agent's and the registrar's files have the keys below. [Registrar configuration](../guides/registrar.md) shows each with its default, and
+The agent's and the registrar's files have the keys below.
+[Service definitions](../guides/registrar.md) shows each with its default, and
 [Health checks](../guides/checks.md) explains the checks. Only the agent has "templates", which [Files from templates](../guides/templates.md#settings)
 explains. Flags override the keys for the same setting.`))
 	writeTable(&b, []string{"Key", "Value"}, append(fileKeys("", reflect.TypeFor[registrar.Config]()), fileKeys("templates", reflect.TypeFor[[]template.File]())...))

@@ -26,7 +26,7 @@ import (
 func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Run a small cluster on this machine, break it, and watch the traffic move",
+		Short: "Run a small cluster on this host, break it, and watch the traffic move",
 		Long: `Start three members, four hosts that each run an agent and a sample web
 application, and a client. The client asks its own agent's DNS before each
 request and never retries, so every wrong answer shows as a failed request.

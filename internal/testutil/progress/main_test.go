@@ -52,7 +52,7 @@ func TestSkippedTestsAreCountedWithTheirRemedy(t *testing.T) {
 `
 	const want = "[1/2] skip a (0.0s, 2 skipped)\n" +
 		"[2/2] ok   b (0.0s, 1 skipped)\n" +
-		"1 test skipped by design: long proofs (see `make help`), and cases for other systems\n" +
+		"1 test skipped by design: long-running tests (see `make help`), and cases for other systems\n" +
 		"2 tests skipped: no dig, no jq\n" +
 		"  remedy: add it\n"
 	var got strings.Builder

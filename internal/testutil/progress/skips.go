@@ -34,7 +34,7 @@ func (s *skips) add(test string, output []event) {
 
 func (s *skips) print(w io.Writer) {
 	if s.others > 0 {
-		fmt.Fprintf(w, "%s skipped by design: long proofs (see `make help`), and cases for other systems\n",
+		fmt.Fprintf(w, "%s skipped by design: long-running tests (see `make help`), and cases for other systems\n",
 			countTests(s.others))
 	}
 	for _, remedy := range slices.Sorted(maps.Keys(s.reasons)) {

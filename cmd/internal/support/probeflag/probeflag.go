@@ -10,7 +10,8 @@ import (
 // Add defines the flag on fs. Its default is the current value of scope.
 func Add(fs *pflag.FlagSet, scope *catalog.ProbeScope) {
 	fs.Var(value{scope}, "probe-suspects", "which suspect instances to test with a TCP connection while they "+
-		`outnumber the confirmed ones: "all", only those at the addresses of their agents' "hosts", or "none"`)
+		`outnumber the healthy and reachable ones: "all", `+
+		`only those at the addresses of their agents' "hosts", or "none"`)
 }
 
 type value struct{ *catalog.ProbeScope }

@@ -85,7 +85,11 @@
 // outage. The topics are saved at Config.File with the suffix ".used".
 //
 // The catalog also copies the whole registry for 20 minutes after each use of [AllTopic], and while
-// the server is etcd, which serves no topics. Snapshots are not partial meanwhile.
+// the server is etcd, which serves no topics. Snapshots are not partial meanwhile. An agent's
+// blocking queries all return once when that begins or ends.
+//
+// Consul's API shows an instance without a node on the node ip-ADDRESS. If a real host has that
+// name, its topic omits such instances.
 //
 // One builder makes both kinds of snapshot, from keys (mirror.go) or from the records of topics
 // (used_draft.go), and one rule of retention applies to both (retain.go). A partial snapshot lists

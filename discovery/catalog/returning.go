@@ -15,6 +15,9 @@ import (
 // A catalog that was cut off from the cluster was probably not alone. When it reconnects, it finds
 // that other hosts' leases have expired, although those hosts are about to reconnect too. For a short
 // time, it therefore treats the instances that expired meanwhile as merely silent.
+//
+// That applies after an outage of over half a lease's TTL, and lasts up to 23 s. Meanwhile the
+// silence of those hosts neither empties a service nor fails it over, and such answers are stale.
 
 // reconnectTime is the longest time that a client waits between attempts to connect.
 const reconnectTime = 3 * time.Second

@@ -25,7 +25,8 @@
 // Config.NoEarlyDetection exempts it. A healthy application gets none.
 //
 //   - On Linux, the Runner asks the kernel once a second whether a local target has a listener. It
-//     probes at once when the listener vanishes or returns.
+//     probes at once when the listener vanishes or returns. For a listener in another network
+//     namespace, the next scheduled probe finds the refusal.
 //   - If Check.Fall is 0 or 1 in the call of Set, refused connections make the check critical in
 //     quick succession. This failure is provisional (see State) until the scheduled probes confirm
 //     it. Until then it does not count as flapping, and one good result ends it.

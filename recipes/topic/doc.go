@@ -47,6 +47,13 @@
 // undoes it. Clients of release 0.9.0 read that value, but see a move only when they start, and
 // their saves overwrite it.
 //
+// A subscription that does not name the cursor does not follow its moves. After a seek, it can save
+// only messages published since, and none if it resumed a subscription that named the cursor.
+// Another subscriber's save is not a move.
+//
+// A subscriber's failures stay in its cursor until it passes the message. After the tenth, one is
+// recorded every 10 s. A process that is killed records nothing.
+//
 // # Retention
 //
 // Each message is a key, so compaction loses no messages. Publishers enforce [WithMaxCount] and
@@ -70,6 +77,9 @@
 // or fails by itself. Calls are not combined if their contexts can select different users, through
 // gRPC metadata or a token source.
 //
+// A member also combines the calls of competing programs that have the same endpoints, user and
+// limits, so each program may open a second connection to that member.
+//
 // With etcd, and below feature level 6, a publication is a transaction that fails if another came
 // first. Competing publishers then back off, and are much slower. Trimming other publishers'
 // messages takes one more request, and may read the messages, up to the size limit.
@@ -79,7 +89,9 @@
 //   - If the response to a Publish is lost, Publish determines the outcome, so a message is neither
 //     lost nor duplicated. It returns sdk.ErrUnknownOutcome only if it cannot ask the cluster, or
 //     if messages have since been both trimmed and compacted. A conditional write can also stay in
-//     doubt when the store is full, or when the topic does not exist yet and its quota is full.
+//     doubt when the store is full, when the topic does not exist yet and its quota is full, or
+//     when it was the program's first and the topic has since been trimmed. So can a missing
+//     message if the fence cannot be written, as when NAME/fence holds another program's value.
 //   - If its context ends during a write, Publish may take 0.2 s longer to learn the outcome, or
 //     1.2 s while others publish.
 //   - A publisher leaves a frozen member after about 3 s. A conditional write waits for its timeout.

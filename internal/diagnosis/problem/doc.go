@@ -16,16 +16,23 @@
 //
 // The severity of a service is one function of a few facts, in severity.go. The other rules only
 // choose the kind of the problem that covers the service, and describe it. A test compares that
-// function with the manual's table, and a test in package sweep checks the manual's three
-// invariants against generated histories. A change must keep them.
+// function with the table in testdata/severity.md, and a test in package sweep checks the manual's
+// three invariants against generated histories. A change must keep them.
 //
 // Three facts outlast the keys that show them, so the leader records them (see package sweep): an
 // outage, the instances that have left during their drains, and that a lost host was replaced.
 // Without a record, as in a full store, the rules use what the store's history still holds, and
 // otherwise report the higher severity.
 //
+// An outage also ends when all instances of a service without a minimum are removed cleanly before
+// it ever started. All of them, including those removed in the previous 15 minutes, must still have
+// been starting, and a compaction must not have hidden that.
+//
 // Silent instances count as down once their leases have expired. A service without local instances
 // is down if no data centre in its failover list has a healthy one.
+//
+// Without a minimum, a redeployment that never passes its checks, and is removed before it has an
+// outage, looks like a deliberate shutdown. Workers count towards a minimum.
 //
 // # Grouping
 //

@@ -10,8 +10,8 @@ import (
 // none is the severity of a service that has no problem.
 const none Severity = ""
 
-// facts holds all that decides the severity of a service. The manual defines each fact and prints
-// [facts.severity] as a table, in docs/reference/problems.md.
+// facts holds all that decides the severity of a service. testdata/severity.md defines each fact,
+// and gives [facts.severity] as a table.
 type facts struct {
 	failedOver bool // lookups go to another data centre, and not merely during a deployment
 	healthy    bool // an instance is healthy

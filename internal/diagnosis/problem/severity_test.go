@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// byName returns the facts by their names in the manual.
+// byName returns the facts by their names in testdata/severity.md.
 func (f *facts) byName() map[string]*bool {
 	return map[string]*bool{
 		"failed over": &f.failedOver, "healthy": &f.healthy, "impaired": &f.impaired, "enough": &f.enough,
@@ -18,9 +18,9 @@ func (f *facts) byName() map[string]*bool {
 	}
 }
 
-// manualTable returns the cells of the table in the manual that has the given header.
-func manualTable(t *testing.T, header string) (rows [][]string) {
-	page, err := os.ReadFile("../../../docs/reference/problems.md")
+// specifiedTable returns the cells of the table in testdata/severity.md that has the given header.
+func specifiedTable(t *testing.T, header string) (rows [][]string) {
+	page, err := os.ReadFile("testdata/severity.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,20 +36,20 @@ func manualTable(t *testing.T, header string) (rows [][]string) {
 	return rows
 }
 
-func TestSeverityIsTheManualsTable(t *testing.T) {
+func TestSeverityFollowsItsTable(t *testing.T) {
 	var f facts
 	fields := f.byName()
 	names := slices.Sorted(maps.Keys(fields))
 	var defined []string
-	for _, row := range manualTable(t, "| Fact | Meaning |") {
+	for _, row := range specifiedTable(t, "| Fact | Meaning |") {
 		defined = append(defined, row[0])
 	}
 	slices.Sort(defined)
 	if !slices.Equal(defined, names) || len(names) != reflect.TypeFor[facts]().NumField() {
-		t.Fatalf("the manual defines %q, the test knows %q, and the facts are %+v", defined, names, f)
+		t.Fatalf("the table defines %q, the test knows %q, and the facts are %+v", defined, names, f)
 	}
 
-	rows := manualTable(t, "| Facts | Severity |")
+	rows := specifiedTable(t, "| Facts | Severity |")
 	applies := func(row []string) bool {
 		return row[0] == "otherwise" || !slices.ContainsFunc(strings.Split(row[0], ", "), func(term string) bool {
 			name, negated := strings.CutPrefix(term, "not ")
@@ -70,7 +70,7 @@ func TestSeverityIsTheManualsTable(t *testing.T) {
 			t.Fatalf("no row applies to %+v", f)
 		}
 		if want, ok := severities[rows[i][1]]; !ok || f.severity() != want {
-			t.Fatalf("got %q for %+v, but the manual has %q", f.severity(), f, rows[i])
+			t.Fatalf("got %q for %+v, but the table has %q", f.severity(), f, rows[i])
 		}
 		used[i] = true
 

@@ -16,7 +16,7 @@
 //
 // Every 15 s the replicator reads the source's revision from a quorum and waits for the watch to
 // reach it. Only this heartbeat marks the replica as current. If the connection stays open but
-// delivers nothing, the replica becomes stale and the replicator reconnects.
+// delivers nothing, the replica becomes stale, and the replicator reconnects within about 30 s.
 //
 // The replica of a registry includes the addresses of hosts. A replica that release 0.3.0 stored
 // lacks them, so a replicator that finds one reads all keys again.
@@ -61,4 +61,7 @@
 // Run fails if the local cluster has no name, the source has an unexpected name or the local name,
 // the destination holds keys or overlaps another replica, or a prefix is in /muster/. It does not
 // replicate keys that the source itself replicates.
+//
+// A new link prefers the source with the expected name. It accepts an unnamed one only at a
+// majority of the source's endpoints.
 package link

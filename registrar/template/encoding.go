@@ -26,7 +26,7 @@ func parser(unmarshal func([]byte, any) error) func(string) (any, error) {
 }
 
 // unmarshalYAML reads values by the rules of YAML 1.1, as consul-template does: a plain "no" is
-// false, and a date is text.
+// false, and a date is text. Like toYAML, it needs about 1 GB for a list of 700,000 items.
 func unmarshalYAML(data []byte, out any) error {
 	var doc yaml.Node
 	if err := yamlfile.Unmarshal(data, &doc); err != nil || doc.IsZero() {

@@ -135,6 +135,10 @@ func (q *query) withdrawn(i *catalog.InstanceView) bool {
 
 // answeredWithFailure reports whether an instance gets no traffic on its own word, like a demoted
 // primary. Unlike a dead one, it might accept requests that it must not serve. i may be nil.
+//
+// An answer is a failing HTTP, gRPC or UDP response, a script's critical exit code, an unhealthy
+// container, or a critical status that the application reports. An unready pod and a status set
+// through Consul's catalog API are not answers.
 func answeredWithFailure(i *catalog.InstanceView) bool {
 	return i != nil && !i.Serving && i.Health != nil && i.Health.Answered
 }

@@ -32,6 +32,10 @@ type attributes map[string]string
 
 // registrator returns the services that the Registrator tool would register in Consul: one for each
 // port, with the same name, ID, tags and check.
+//
+// Checks behave as in Consul: the interval and timeout default to 10s, one result changes the
+// status, CHECK_DEREGISTER_AFTER is at least a minute, and the ID is service:ID. The check of a UDP
+// port connects to the TCP port of the same number.
 func (w *Workload) registrator() (services []registrar.ServiceConfig, err error) {
 	byPort := w.attributesByPort()
 	ports := slices.DeleteFunc(slices.Clone(w.Ports), func(p registrar.Port) bool {

@@ -36,7 +36,8 @@
 // Config.Forward lists upstream resolvers, which resolve names outside the zone and the external
 // targets of CNAME records. Package forward sends those queries and caches the replies. Forwarded
 // queries run outside the loop, and their number is bounded. Only clients in Config.Networks may
-// use forwarding.
+// use forwarding. Custom records can override forwarded names, so forwarding starts once they have
+// loaded, or after 3 seconds if the cluster is unreachable.
 //
 // Other clients get at most RateLimit UDP replies per second for each /24 or /56, because a UDP
 // source address can be spoofed to direct replies at a victim. Over the limit, every second query

@@ -29,7 +29,19 @@
 // T, A and N may contain dots. In Consul's forms, ANY returns addresses. _S._T.Z and HEX.addr.Z
 // apply only if no alias, DNS-SD answer or stored record has the name.
 //
+// In Consul's forms, a tag may also contain _, +, : and =, and _udp selects all instances unless it
+// is a tag. A service in Consul's format without a port gets port 0. Such an instance prevents
+// failover while it is healthy, and is never a failover target. Elsewhere, ANY gets the placeholder
+// of RFC 8482. The SOA serial has the revision's low 32 bits, and can decrease after a restore.
+//
 // The SRV records of a name without a port have each instance's registry.Instance.DefaultEndpoint.
+// If an instance has both TCP and UDP ports, _S._tcp and _S._udp choose among those of their
+// protocol. Unequal weights are scaled, because HAProxy divides them by 256.
+//
+// A negative answer about a service is cached no longer than the service's records, or for a second
+// if it has no instances and no TTL of its own, so that clients soon find a restarted sidecar. A
+// reverse lookup returns the instance's name if exactly one has the address, and otherwise the
+// host's (see [Zone.BuildReverse]).
 //
 // Names such as svc.Z, ns.svc.Z, _proto.S.ns.svc.Z and dns.Z are empty non-terminals. They get
 // NODATA, because NXDOMAIN would deny the names below them (RFC 8020). A service without healthy

@@ -8,5 +8,14 @@
 // immutable [Table], from which dnsserver/answer builds its answers. An invalid value is logged and
 // skipped; the name's other records are still served.
 //
-// docs/guides/dns-records.md describes the rules for users.
+// docs/guides/dns-records.md describes the rules for users. These rarer ones also differ from
+// CoreDNS:
+//
+//   - A record with a targetstrip above 1 answers at its own name and up to its shortened target.
+//     targetstrip never shortens a target to the apex, and removes at most one label outside a
+//     zone. Shortened targets get no glue records.
+//   - In SRV and MX targets, segments that are invalid in DNS are replaced, and keys that differ
+//     only in case share a target.
+//   - A CNAME must stand alone, so addresses hide a name's host names. But one value with a host
+//     name and text is served as both CNAME and TXT.
 package records

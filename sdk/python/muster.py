@@ -2,6 +2,12 @@
 
 docs/guides/python-node.md shows how to use it. A Client may be shared by threads and used after a fork.
 Only the process that made a registration, or took a lock or item, renews and releases it.
+
+In a child on the same host, check on an inherited or pickled lock or item passes while the parent holds it. A child
+that a queue's or topic's handler forks exits when it leaves the handler. After stop_on_signal, a signal from outside,
+such as Ctrl-C, calls stop in forked children too, so they finish their work. The program's own terminate() ends a
+child instead, unless the child's main thread is in watch or subscribe, has called work or stop_on_signal, or has read
+Client.stopped.
 """
 
 import _thread
@@ -277,7 +283,11 @@ class Client:
 
         The end of the block drains the instance, waits for drain_delay seconds and deregisters it, so stop the server
         after the block. The default delay is the DNS TTL plus 1 s. An error in the block deregisters at once.
-        A SIGTERM that has no handler drains too, and then ends the program.
+        A SIGTERM that has no handler drains too, and then ends the program. A second signal ends it at once. Once the
+        program has set its own handler, restoring SIG_DFL does not bring that drain back.
+
+        KeyboardInterrupt, SystemExit and Stopped are not errors here. Several registrations drain together after stop,
+        Ctrl-C or the main thread's sys.exit. Otherwise each waits in turn.
         """
         delay = None if drain_delay is None else _to_seconds(drain_delay)
         registration = _Registration(self, service, instance, addr, port, check, delay, fields)

@@ -15,6 +15,22 @@
 // The service mesh and other routes return an error that names them as unsupported.
 // routes.go has the routing table.
 //
+// # Rare differences from Consul
+//
+// docs/reference/consul.md lists the others.
+//
+//   - The index of a missing key or of a prefix rises only when that result changes, or has changed
+//     and changed back. For sessions and the catalog, it may also rise after an unrelated write.
+//   - The status routes refuse another data centre, because a link does not know its members.
+//   - The catalog and health routes show the stored form of a name or ID with a control character.
+//   - If a TCP and a UDP port share a name, Ports lists only one.
+//   - A node whose agent has recorded no address is listed only while it has services, and has the
+//     address of one of them.
+//   - A session without serfHealth survives the removal of an agent's node.
+//   - An external service cannot have both the check IDs service:ID:NAME and NAME, or both
+//     service:ID and service.
+//   - If etcd is the store, flags read as 0 unless the caller may read their own prefix.
+//
 // # Invariants
 //
 //   - A request is subject to its caller's permissions. They are checked after the response's

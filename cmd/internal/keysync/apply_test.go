@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/cmd/internal/inspect/valuediff"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
@@ -45,7 +46,8 @@ func TestTransactionsUseTheClustersLimits(t *testing.T) {
 			r.limit(c.limits)
 			r.clear("/a/")
 			p := r.undo("/a/", rev)
-			if n := p.Transactions(); n < c.least || n > c.most || r.rev() != p.Revision+int64(n) || p.Preview(1).Atomic != (n == 1) {
+			n, atomic := p.Transactions(), p.Preview(1, valuediff.Of).Atomic
+			if n < c.least || n > c.most || r.rev() != p.Revision+int64(n) || atomic != (n == 1) {
 				t.Errorf("with %+v, the plan has %d transactions and takes %d revisions", c.limits, n, r.rev()-p.Revision)
 			}
 			r.expect("/a/", r.values("/a/", rev))

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/cmd/internal/inspect/valuediff"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
@@ -36,7 +37,7 @@ func TestThePreviewNamesWhatIsSkippedAndUnexpected(t *testing.T) {
 		r.put("/m/session", "live", sdk.WithLease(lease))
 		r.put("/m/new", "")
 
-		v := r.planUndo("/m", rev).Preview(2)
+		v := r.planUndo("/m", rev).Preview(2, valuediff.Of)
 		wantSkipped := []Skipped{{LeasedThen, 1, []string{"/m/lock"}}, {LeasedNow, 1, []string{"/m/session"}}, {System, 1, []string{"/muster/v1/x"}}}
 		wantWarnings := []Warning{{Siblings, 1, []string{"/mail/"}}, {QueueItems, 1, []string{"/m/jobs"}}}
 		if !reflect.DeepEqual(v.Skipped, wantSkipped) || !reflect.DeepEqual(v.Warnings, wantWarnings) {
@@ -45,7 +46,7 @@ func TestThePreviewNamesWhatIsSkippedAndUnexpected(t *testing.T) {
 		if len(v.Changes) != 2 || v.Changes[1].Action != Delete || v.Omitted != v.Total()-2 {
 			t.Errorf("a limit of two changes gives %+v; want the deletion among them", v)
 		}
-		all := r.planUndo("/mail/", rev).Preview(0)
+		all := r.planUndo("/mail/", rev).Preview(0, valuediff.Of)
 		if c := all.Changes[0]; strings.Contains(c.Key+fmt.Sprint(c.Diff), "\x1b") || string(c.ExactKey) != "/mail/\x1b[2J" || len(all.Warnings) > 0 {
 			t.Errorf("the preview is %+v", all)
 		}

@@ -56,8 +56,9 @@ type ChangeEntry struct {
 }
 
 // Preview describes the plan and lists at most limit changes, or all if limit is 0. The limit is
-// shared among the actions, so that many creations cannot hide a deletion.
-func (p *Plan) Preview(limit int) Preview {
+// shared among the actions, so that many creations cannot hide a deletion. The function compare
+// describes each change of a value, and so decides how much of it is quoted.
+func (p *Plan) Preview(limit int, compare valuediff.Func) Preview {
 	v := Preview{
 		Prefix: Display(p.Prefix), Revision: p.Revision, Unchanged: p.Unchanged, Transactions: p.Transactions(), Atomic: p.Transactions() <= 1,
 		Changes: []ChangeEntry{}, Skipped: append([]Skipped{}, p.Skipped...), Warnings: append([]Warning{}, p.Warnings...),
@@ -80,14 +81,14 @@ func (p *Plan) Preview(limit int) Preview {
 	for _, c := range p.Changes {
 		if room[c.Action] > 0 {
 			room[c.Action]--
-			v.Changes = append(v.Changes, c.describe())
+			v.Changes = append(v.Changes, c.describe(compare))
 		}
 	}
 	return v
 }
 
-func (c Change) describe() ChangeEntry {
-	d := valuediff.Of(c.Old, c.New)
+func (c Change) describe(compare valuediff.Func) ChangeEntry {
+	d := compare(c.Old, c.New)
 	e := ChangeEntry{Action: c.Action, Key: Display(c.Key), Diff: append([]valuediff.Line{}, d.Lines...), Truncated: d.Truncated}
 	if e.Key != c.Key {
 		e.ExactKey = []byte(c.Key)

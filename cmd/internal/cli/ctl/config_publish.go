@@ -11,7 +11,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/cmd/internal/inspect/valuediff"
 	"github.com/musterhq/muster/cmd/internal/keysync"
 	"github.com/musterhq/muster/internal/client/rollout"
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
@@ -152,13 +151,7 @@ func (p *publication) publish(ctx context.Context, args []string) error {
 
 // showDiff adds the difference to the result. Plain output shows it at once.
 func (p *publication) showDiff(s rollout.Status, value []byte) {
-	compare := valuediff.Places // the output is probably a log
-	if p.v.results.terminal {
-		compare = valuediff.Of
-	} else if p.dryRun {
-		compare = valuediff.ChangedLines
-	}
-	d := compare(s.Stored.Data, value)
+	d := p.v.valueDiff(p.dryRun)(s.Stored.Data, value)
 	if p.options.HideErrors || len(d.Lines) == 0 {
 		return
 	}

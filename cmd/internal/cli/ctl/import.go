@@ -28,7 +28,7 @@ func importCommand(g *globals) *cobra.Command {
 
 The command shows what would change; --yes applies it. The command that the preview prints leaves
 alone the keys that changed since, and fails if the file has changed. The whole file is checked
-before anything is written.
+before anything is written. Unless the output is a terminal, --yes and --check print no values.
 
 Other keys are kept unless --prune is given, and leased keys are never touched. As with
 'undo', a large import is not atomic, stops at a concurrent change, and is safe to repeat. Queues,

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/cmd/internal/inspect/valuediff"
 	"github.com/musterhq/muster/cmd/internal/keysync"
 	"github.com/musterhq/muster/cmd/internal/support/terminal"
 	"github.com/musterhq/muster/internal/base/saturate"
@@ -154,6 +155,18 @@ func (v *invocation) keyProgress(format string) (report func(keys int), done fun
 	}, p.Clear
 }
 
+// valueDiff returns the function that describes a changed value. Output that is not a terminal is
+// probably a log, so it quotes values only for a preview, whose purpose is to show them.
+func (v *invocation) valueDiff(isPreview bool) valuediff.Func {
+	switch {
+	case v.results.terminal:
+		return valuediff.Of
+	case isPreview:
+		return valuediff.ChangedLines
+	}
+	return valuediff.Places
+}
+
 // A syncJob is an undo or an import.
 type syncJob struct {
 	// argument and flags select the same wanted state when the command is repeated.
@@ -190,7 +203,7 @@ func (o *syncFlags) sync(ctx context.Context, v *invocation, c keysync.Cluster, 
 	if v.g.format == "json" && !v.cmd.Flags().Changed("limit") {
 		limit = 0
 	}
-	r.Preview = plan.Preview(limit)
+	r.Preview = plan.Preview(limit, v.valueDiff(!o.yes && !o.checkOnly))
 	if plan.Refusal != nil {
 		r.Error = plan.Refusal.Error()
 	}

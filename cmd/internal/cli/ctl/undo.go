@@ -34,7 +34,8 @@ again, changed keys get their old values, and newer keys are deleted.
 The command shows what would change, and prints a command that makes only those changes: with
 --previewed, it leaves alone the keys that changed after the preview. --yes applies the changes and
 prints how to reverse them. It stops if another client changes one of the keys meanwhile. A large
-undo takes several transactions and is not atomic; if it stops, it prints how to finish.
+undo takes several transactions and is not atomic; if it stops, it prints how to finish. Unless the
+output is a terminal, --yes prints no values.
 
 With --until, only the changes between --to and --until are undone. A key that changed again after
 --until is listed and left alone.

@@ -110,6 +110,7 @@ func TestUndoExportAndImport(t *testing.T) {
 	}{
 		{"the printed commands apply and reverse an undo", testUndoCommands},
 		{"a confirmation keeps what changed after the preview", testConfirmation},
+		{"a log gets values only from a preview", testValuesInLogs},
 		{"a confirmation refuses another file", testChangedFile},
 		{"pruning spares what the file never covered", testPruneRefusals},
 		{"a partial undo says how to go on", testPartialUndo},
@@ -169,6 +170,34 @@ func testConfirmation(r *syncRig) {
 
 		// A confirmation without --yes is no new preview of the later writes.
 		r.ok(strings.TrimSuffix(r.suggested(preview), " --yes"), "Nothing to do.")
+	}
+}
+
+func testValuesInLogs(r *syncRig) {
+	rev := r.put("user: secret-name\npassword: secret-old\n", "/log/changed", "/log/created")
+	r.input = r.ok("export /log/")
+	damage := func() {
+		r.put("user: secret-name\npassword: secret-new\n", "/log/changed", "/log/deleted")
+		r.ok("del /log/created")
+	}
+	undo := fmt.Sprint("undo /log/ --to ", rev)
+
+	for command, code := range map[string]int{
+		undo + " --yes": 0, "import - --prune --yes": 0, "import - --prune --check": exitDrift,
+	} {
+		for _, format := range []string{" -w simple", " -w json"} {
+			damage()
+			out := r.run(r.Context(), command+format, code, "/log/changed", "changed: line 2")
+			if strings.Contains(out, "secret") {
+				r.Errorf("%s%s prints a value:\n%s", command, format, out)
+			}
+		}
+	}
+
+	damage()
+	preview := r.ok(fmt.Sprint("undo /log/changed --to ", rev), "- password: secret-new", "+ password: secret-old")
+	if strings.Contains(preview, "secret-name") {
+		r.Errorf("the preview quotes an unchanged line:\n%s", preview)
 	}
 }
 

@@ -16,6 +16,9 @@ import (
 // The functions in this file describe a change for a log, whose readers may have no right to the
 // value.
 
+// A Func describes the change of a value: it is [Of], [ChangedLines] or [Places].
+type Func func(old, now []byte) Diff
+
 // Places returns a line for each JSON field or run of lines that differs, and quotes no value. All
 // lines have the Op "@".
 func Places(old, now []byte) (d Diff) {

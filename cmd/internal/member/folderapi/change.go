@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cmd/internal/inspect"
+	"github.com/musterhq/muster/cmd/internal/inspect/valuediff"
 	"github.com/musterhq/muster/cmd/internal/keysync"
 	"github.com/musterhq/muster/internal/base/moment"
 	"github.com/musterhq/muster/internal/client/httpstatus"
@@ -180,7 +181,10 @@ func parseFile(ctx context.Context, r *request) (*keysync.File, error) {
 func describe(ctx context.Context, plan *keysync.Plan, to inspect.Moment) (any, error) {
 	// Computing the diffs needs a concurrency slot, which the plan's calls have released.
 	budget.Convert(ctx)
-	v := preview{Preview: plan.Preview(maxListed), To: to.Rev, Time: to.Time, AsOf: to.AsOf, Repeated: to.Repeated}
+	v := preview{
+		Preview: plan.Preview(maxListed, valuediff.Of),
+		To:      to.Rev, Time: to.Time, AsOf: to.AsOf, Repeated: to.Repeated,
+	}
 	v.Refusal, _ = errors.AsType[*inspect.ErrorBody](refusalOf(plan))
 	return v, ctx.Err()
 }

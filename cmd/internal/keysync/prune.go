@@ -50,6 +50,23 @@ func (p *Plan) checkPruning(f *File) error {
 	return nil
 }
 
+// CheckSiblings returns [ErrSlashMissing] if the plan's prefix is the name of a folder without its
+// slash, and the plan changes or deletes keys beside that folder. Creating such keys loses nothing,
+// and is needed after a delete with the same prefix.
+func (p *Plan) CheckSiblings() error {
+	var siblings Warning
+	for _, c := range p.Changes {
+		if name, ok := siblingOf(p.Prefix, c.Key); ok && c.Action != Create {
+			siblings.add(name)
+		}
+	}
+	if siblings.Count == 0 || !p.hasFolder {
+		return nil
+	}
+	return refuse(ErrSlashMissing, "the prefix %s lacks a slash, so this would change or delete %s beside %s (%s)",
+		Display(p.Prefix), Keys(siblings.Count), Display(p.Prefix+"/"), strings.Join(siblings.Examples, ", "))
+}
+
 // siblingOf reports whether a key matches prefix only because that does not end in a slash. It
 // returns the key or folder beside the one that prefix names.
 func siblingOf(prefix, key string) (name string, ok bool) {

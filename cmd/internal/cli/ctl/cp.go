@@ -54,8 +54,7 @@ func withCopy(g *globals, o keysync.Copy, cmd *cobra.Command) *cobra.Command {
 	f := cmd.Flags()
 	f.BoolVar(&o.Prefix, "prefix", false, "select all keys with the prefix SOURCE")
 	f.BoolVar(&o.Overwrite, "overwrite", false, "replace keys that exist with another value")
-	f.BoolVar(&o.Literal, "literal", false,
-		"accept a name that seems to lack its slash, such as the prefix /app beside /apple")
+	addLiteralFlag(f, &o.Literal)
 
 	cmd.RunE = g.runPrinting(copyResult{}, func(ctx context.Context, v *invocation, args []string) error {
 		if len(args) != 2 {
@@ -115,7 +114,7 @@ func (r copyResult) failure(err error) error {
 	case errors.Is(err, sdk.ErrInvalid):
 		code = exitArgs
 	case errors.Is(err, keysync.ErrSlashMissing):
-		code, hint = exitArgs, hint+"; end each folder in a slash, or add --literal if this is intended"
+		code, hint = exitArgs, hint+"; "+slashRemedy
 	case errors.Is(err, keysync.ErrExists):
 		hint += "; add --overwrite to replace existing keys"
 	case errors.Is(err, sdk.ErrPermissionDenied):

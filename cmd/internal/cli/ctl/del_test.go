@@ -65,3 +65,37 @@ func TestDelSparesMustersOwnKeys(t *testing.T) {
 	r.ok("del / --prefix --user ann:pw", kept+"3\n")
 	r.run(t.Context(), "del / --from-key --user ann:pw", exitError, "permission denied")
 }
+
+func TestDelSparesKeysThatWereProbablyNotMeant(t *testing.T) {
+	t.Parallel()
+	cluster := mustertest.Start(t, 1, "--unsafe-no-fsync", "--bcrypt-cost=4")
+	r := &syncRig{T: t, endpoint: cluster.Endpoints()[0], client: cluster.Client(), asMuster: true}
+
+	r.put("v", "app/a", "app/b", "app/c")
+	r.run(t.Context(), "del app/a app/c", exitArgs, "not two keys", "--range")
+	r.ok("del app/a app/c --range", "2\n")
+
+	for _, sibling := range []string{"/shop-admin/1", "/shop0", "/shopping/1"} {
+		r.put("v", "/shop", "/shop/1", sibling)
+		r.run(t.Context(), "del /shop --prefix", exitArgs, "such as "+sibling, "--literal")
+		r.ok("del /shop --prefix --literal", "3\n")
+	}
+	for _, keys := range [][]string{{"/shop", "/shop/1"}, {"/shop1", "/shop2/1"}} {
+		r.put("v", keys...)
+		r.ok("del /shop --prefix", "2\n")
+	}
+
+	r.put("v", "/shop/1", "/shopping/1")
+	r.asMuster = false
+	r.ok("del /shop --prefix", "2\n")
+
+	r.put("v", "/shop/1")
+	for _, args := range []string{
+		"user add root:pw", "user grant-role root root", "user add ann:pw", "role add ann", "user grant-role ann ann",
+		"role grant-permission ann write /shop --prefix", "auth enable",
+	} {
+		r.ok(args)
+	}
+	r.asMuster = true
+	r.ok("del /shop --prefix --user ann:pw", "1\n")
+}

@@ -40,7 +40,15 @@ const (
 	systemFlag    = "include-system"
 	previewedFlag = "previewed"
 	digestFlag    = "digest"
+	literalFlag   = "literal"
+
+	slashRemedy = "end each folder in a slash, or add --literal if this is intended"
 )
+
+func addLiteralFlag(f *pflag.FlagSet, literal *bool) {
+	f.BoolVar(literal, literalFlag, false,
+		"accept a name that seems to lack its slash, such as the prefix /app beside /apple")
+}
 
 func (o *syncFlags) register(cmd *cobra.Command) {
 	o.registerYes(cmd)
@@ -299,6 +307,9 @@ func (o *syncFlags) reverseCommand(
 	if o.system {
 		flags = append(flags, typedFlag{systemFlag, "--" + systemFlag})
 	}
+	if slices.ContainsFunc(plan.Warnings, func(w keysync.Warning) bool { return w.Kind == keysync.Siblings }) {
+		flags = append(flags, typedFlag{literalFlag, "--" + literalFlag})
+	}
 	return o.commandLine(v, "undo", plan.Folder(), flags, exact), warning
 }
 
@@ -315,6 +326,8 @@ func (job syncJob) refusalFailure(err error) error {
 		hint += "; check that the export named the right prefix, or add --force to delete the keys"
 	case errors.Is(err, keysync.ErrPruneSiblings):
 		hint += "; " + job.folderRemedy + " to prune only that folder, or add --force to delete those keys too"
+	case errors.Is(err, keysync.ErrSlashMissing):
+		hint += "; " + slashRemedy
 	case errors.Is(err, sdk.ErrPermissionDenied):
 		hint += "; " + permissionRemedy
 	case errors.Is(err, sdk.ErrNoSpace):

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,6 +22,7 @@ type undoFlags struct {
 	to, until    string
 	archive      archiveflags.Flags
 	otherCluster bool
+	literal      bool
 }
 
 func undoCommand(g *globals) *cobra.Command {
@@ -47,6 +49,9 @@ drains and maintenance then come back until their deadlines.
 Queues, topics, counters, barriers and the records of hosts only get back what they lack: no item or
 message is deleted, and no sequence number is lowered. The preview lists what is skipped, and why.
 
+Without --literal, the command refuses to change or delete keys beside the folder PREFIX/, as the
+prefix /shop would do in /shopping/.
+
 If the revision has been compacted, --from reads it from a backup archive.`,
 		Example: `  muster ctl undo /shop/ --to 10m
   muster ctl undo /shop/ --to 1234 --yes
@@ -57,6 +62,7 @@ If the revision has been compacted, --from reads it from a backup archive.`,
 	o.register(cmd)
 	cmd.Flags().StringVar(&o.to, "to", "", "the `time` or revision to return to: 14:05, 2026-03-01T14:05:00Z, 10m for ten minutes ago, or 1234")
 	cmd.Flags().StringVar(&o.until, "until", "", "undo only the changes up to this `time` or revision, and keep later ones")
+	addLiteralFlag(cmd.Flags(), &o.literal)
 	o.archive.Add(cmd.Flags())
 	cmd.Flags().BoolVar(&o.otherCluster, otherClusterFlag, false, "accept an archive of an unrelated cluster for --from")
 	cmd.RunE = g.runSync(o.run)
@@ -128,6 +134,9 @@ func (o *undoFlags) run(ctx context.Context, v *invocation, args []string) error
 			plan, err = c.PlanUndoSpan(ctx, args[0], past, until, options)
 		} else {
 			plan, err = c.PlanUndo(ctx, args[0], past, options)
+		}
+		if err == nil && !o.literal {
+			plan.Refusal = cmp.Or(plan.CheckSiblings(), plan.Refusal)
 		}
 		if errors.Is(err, sdk.ErrCompacted) {
 			err = &failure{code: exitError, text: err.Error(), hint: "nothing was changed; " + archiveHint, cause: err}

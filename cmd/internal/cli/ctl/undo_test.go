@@ -113,6 +113,7 @@ func TestUndoExportAndImport(t *testing.T) {
 		{"a log gets values only from a preview", testValuesInLogs},
 		{"a confirmation refuses another file", testChangedFile},
 		{"pruning spares what the file never covered", testPruneRefusals},
+		{"an undo spares the keys beside its folder", testUndoBesideAFolder},
 		{"a partial undo says how to go on", testPartialUndo},
 		{"an export is private, and complete or absent", testExportFile},
 		{"an import checks everything first", testImport},
@@ -241,6 +242,26 @@ func testStalePreview(r *syncRig) {
 	_, again, _ := strings.Cut(refusal, "run: etcdctl ")
 	r.ok(r.suggested(r.ok(again, "2 to create")))
 	r.expectKeys("/stale/", "/stale/1 old /stale/2 old")
+}
+
+func testUndoBesideAFolder(r *syncRig) {
+	undo := fmt.Sprint("undo /team --yes --to ", r.put("old", "/team/1", "/teams/1"))
+	r.ok("del /team --prefix")
+	r.ok(r.suggested(r.ok(undo, "2 created")), "2 deleted")
+	r.ok(undo, "2 created")
+
+	r.put("new", "/team/1", "/teams/1", "/teams/2")
+	r.run(r.Context(), undo, exitError, "2 keys beside /team/ (/teams/)", "--literal")
+	r.expectKeys("/team", "/team/1 new /teams/1 new /teams/2 new")
+	reverse := r.suggested(r.ok(undo + " --literal"))
+	r.expectKeys("/team", "/team/1 old /teams/1 old")
+	r.ok(reverse)
+	r.expectKeys("/team", "/team/1 new /teams/1 new /teams/2 new")
+
+	// Without a folder of that name, the prefix can only be meant as text.
+	rev := r.put("old", "/job1")
+	r.put("new", "/job1", "/job2")
+	r.ok(fmt.Sprint("undo /job --yes --to ", rev), "1 changed, 1 deleted")
 }
 
 func testPruneRefusals(r *syncRig) {

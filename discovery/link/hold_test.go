@@ -98,6 +98,29 @@ func TestLocalWritesAreHeldThroughEveryInterruption(t *testing.T) {
 	}
 }
 
+func TestALeftoverAcceptSourceDoesNotUndoALaterFailover(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
+		eu.fill("eu", "a")
+		stop := us.link(eu, config, accepting)
+		us.put("/eu/config/a", "us")
+		pass(2 * time.Second)
+		us.holds("map[a:us]", "a")
+
+		for _, changes := range [][]func(*Config){{config, accepting}, {config, accepting}, {config}} {
+			stop()
+			stop = us.link(eu, changes...)
+			pass(2 * time.Second)
+			us.holds("map[a:us]", "a")
+		}
+
+		stop()
+		us.link(eu, config, accepting)
+		pass(2 * time.Second)
+		us.holds("map[a:eu]", "")
+	})
+}
+
 func TestARestoredSourceReplacesOnlyOlderValues(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu := newCentre(t, "us"), newCentre(t, "eu")

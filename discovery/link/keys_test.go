@@ -88,7 +88,7 @@ func TestDeletesOfAReplacedSourceWaitForItsAcceptance(t *testing.T) {
 				}
 				eu.put("/config/old", "1")
 				// --accept-source has no effect if it is given before the source is replaced.
-				us.link(eu, config, accepting)
+				stop := us.link(eu, config, accepting)
 				eu.bootstrapAgain()
 				if c.sameID {
 					eu.put(linkstate.IDKey, id)
@@ -107,6 +107,9 @@ func TestDeletesOfAReplacedSourceWaitForItsAcceptance(t *testing.T) {
 				pass(15 * time.Second)
 				equal(t, us.under("/eu/config/"), "map[new:2 old:1]")
 				contains(t, us.cursor().Holding(), "--accept-source")
+
+				stop()
+				us.link(eu, config)
 
 				// Start a standby replicator with --accept-source. The option must also take effect
 				// in the active replicator.

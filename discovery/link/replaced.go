@@ -80,14 +80,13 @@ func (c *replicator) accept(ctx context.Context) error {
 		}
 	}
 	switch {
-	case reported:
-	case !unreported:
+	case !reported && !unreported:
 		c.log.Warn("--accept-source has no effect, because this replica holds nothing; remove the flag")
 		return nil
 	case c.cursor.Accepting:
-		// The flag was probably left in a unit file, so nobody has seen what it would accept.
-		c.log.Warn("ignoring --accept-source, because the previous start had it too, and the differences " +
-			"from the source are new; see 'muster ctl dc list', and remove the flag")
+		// The flag was probably left in a unit file, so nobody has approved what it would accept.
+		c.log.Warn("ignoring --accept-source, because the link's last active process had it too; to accept what " +
+			"'muster ctl dc list' now reports, restart the link without the flag, and then start it once with it")
 		return nil
 	}
 	value, err := json.Marshal(id)

@@ -117,6 +117,21 @@ func TestASecondTokenForANameBuildsOnTheFirst(t *testing.T) {
 	wantText(t, c.Ctl(t, "token", "create", "--for=agent", "--name=h1", "--role=conf", "-w", "json"), `"roles":["conf"],"services":["pay","web"]`)
 }
 
+func TestATokenForAnUnknownNameDoesNotEscapeConfinement(t *testing.T) {
+	t.Parallel()
+	const unknown, remedy = "token create --for agent --name h9", "--group GROUP or --services"
+	c := startManaged(t, 1)
+	c.run(t, unknown, "host-group add shop --services web")
+	c.refuses(t, unknown, remedy)
+	c.run(t, unknown+" --group shop", unknown+" --services *.*")
+
+	c = startManaged(t, 1)
+	h := newEnrolledHost(t, hostWithWeb+"node-name: h1\n")
+	h.run(t, nil, "--enroll-file", c.TokenFile(t, "--for=agent", "--services=web"))
+	c.refuses(t, unknown, remedy)
+	c.run(t, "token create --for agent --name h1")
+}
+
 func TestRolesForTheUsualPurposes(t *testing.T) {
 	t.Parallel()
 	c := startManaged(t, 1)

@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -58,7 +59,8 @@ a new host may take the name of one that has gone, as autoscaled hosts and pods 
 A token with --name enrolls only that name, and replaces an identity that already has it. Use one
 for a host that was reinstalled or revoked, or to change the permissions of an enrolled host. The
 token keeps that identity's services unless --services is given, and its roles unless --role or
---no-roles is given.`,
+--no-roles is given. If the cluster limits any host's services, an agent's token for an unknown name
+needs --group or --services.`,
 		Example: `  muster ctl token create --for member --uses 2
   muster ctl token create --for agent --services 'web,db.shop,*.test' \
     --uses 100 --ttl 1d
@@ -231,10 +233,14 @@ func (t *tokenFlags) inherit(ctx context.Context, v *invocation, req *enroll.Tok
 	if err != nil {
 		return err
 	}
-	if old != nil {
-		if err := t.keepRights(ctx, v, old, req); err != nil {
-			return err
-		}
+	switch {
+	case old != nil:
+		err = t.keepRights(ctx, v, old, req)
+	case req.Kind == enroll.Agent && t.group == "" && len(t.services) == 0:
+		err = v.checkNoHostIsConfined(ctx, req.Name)
+	}
+	if err != nil {
+		return err
 	}
 	if old != nil && old.IsAdmin() && !slices.Contains(req.Roles, rootRole) {
 		last, err := v.isLastAdministrator(ctx, old)
@@ -248,6 +254,28 @@ func (t *tokenFlags) inherit(ctx context.Context, v *invocation, req *enroll.Tok
 		v.advise(v.rootAccessAfterAdmin(ctx, old.User()))
 	}
 	return t.checkRoles(req.Kind, req.Roles)
+}
+
+// checkNoHostIsConfined decides whether the token for an unknown name may allow all services. If the
+// cluster confines hosts, the caller expected to keep the permissions of a host whose name is
+// mistyped, or was lost in a restore.
+func (v *invocation) checkNoHostIsConfined(ctx context.Context, name string) error {
+	groups, err := callEnrollment(ctx, v, enrolladmin.GroupList, enroll.Empty{})
+	if err != nil {
+		return err
+	}
+	if len(groups) == 0 {
+		hosts, err := v.identities(ctx, enroll.User(enroll.Agent, ""))
+		isConfined := func(id enroll.Identity) bool { return !slices.Contains(id.Services, settings.AllServices) }
+		if err != nil || !slices.ContainsFunc(hosts, isConfined) {
+			return err
+		}
+	}
+	return &failure{
+		code: exitArgs,
+		text: fmt.Sprintf("there is no identity %s whose permissions the token could keep", enroll.User(enroll.Agent, name)),
+		hint: "check the name with 'identity list', or add --group GROUP or --services NAMES; '*.*' allows all services",
+	}
 }
 
 // keepRights is inherit for an existing identity. If an unused token is about to change its rights,

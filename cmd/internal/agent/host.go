@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/spf13/pflag"
+
 	"github.com/musterhq/muster/cmd/internal/agent/kube"
 	"github.com/musterhq/muster/cmd/internal/support/release"
 	"github.com/musterhq/muster/internal/base/chanutil"
@@ -50,6 +52,8 @@ type hostPart struct {
 	writer *hostWriter
 	podIP  netip.Addr // valid only in a sidecar
 
+	expireFlag *pflag.Flag // tells the default of expire from a given false
+
 	// Only the goroutine of run uses these, and stop after that goroutine has ended.
 	record   hostrecord.Host
 	problems problemTracker
@@ -60,7 +64,9 @@ type hostPart struct {
 func (p *hostPart) declare(s *schema) {
 	s.flags.BoolVar(&p.on, "host-record", true, "store this host's address, release, services and problems in the cluster, so that the loss of the host is reported")
 	s.flags.BoolVar(&p.expire, "expire-with-lease", false, "let no instance outlast the lease, even if it accepts "+
-		"connections; for addresses that are reused, such as a pod's (implied by --kubernetes)")
+		"connections; for addresses that are reused, such as a pod's "+
+		"(implied by --kubernetes; the default with --kubernetes-annotations)")
+	p.expireFlag = s.flags.Lookup("expire-with-lease")
 }
 
 func (p *hostPart) prepare(_ context.Context, a *agent) error {
@@ -101,7 +107,7 @@ func (p *hostPart) start(ctx context.Context, a *agent) error {
 	p.record.Follow = a.cache.recordedScope()
 	p.record.EarlyDetection = a.cfg.EarlyDetection
 	p.record.Kubernetes = isKubernetesNode(a.cfg)
-	p.record.ExpireWithLease = p.expire || p.record.Kubernetes
+	p.record.ExpireWithLease = p.expire || p.record.Kubernetes || (isSidecar(a.cfg) && !p.expireFlag.Changed)
 	p.writer = newHostWriter(a.client, a.log, node, a.registrar.Config().Lease.TTL)
 	p.writer.cloneRemedy, a.hasRival = a.cloneRemedy(), p.hasRival
 	if isSidecar(a.cfg) {

@@ -91,7 +91,7 @@ func TestSidecarRecordsThePodsAddressAndNamesItsRemedyForAClash(t *testing.T) {
 	f.write("pod", `muster.name="web"`)
 	const sidecar = "kubernetes-annotations: $DIR/pod\nlease-ttl: 5s\n"
 	f.start(sidecar)
-	if h := f.awaitRecorded(); h.Addr != "10.1.0.7" || h.ExpireWithLease {
+	if h := f.awaitRecorded(); h.Addr != "10.1.0.7" || !h.ExpireWithLease {
 		t.Errorf("got %+v", h)
 	}
 	f.configure(sidecar + "node-addr: 10.0.0.1\n")
@@ -102,6 +102,13 @@ func TestSidecarRecordsThePodsAddressAndNamesItsRemedyForAClash(t *testing.T) {
 	f.ok(err)
 	f.done(f.root.Put(ctx, hostrecord.HostKey("h1"), hostrecord.Encode(hostrecord.Host{Addr: "10.1.0.8", Process: "other", Lease: lease.ID})))
 	f.awaitProblem(hostPartName, "--node-name=$(POD_NAME)-$(POD_NAMESPACE)")
+
+	f.stop()
+	f.done(f.root.Delete(ctx, hostrecord.HostKey("h1")))
+	f.start(sidecar + "expire-with-lease: false\n")
+	if h := f.awaitRecorded(); h.ExpireWithLease {
+		t.Errorf("a pod with a fixed address: got %+v", h)
+	}
 }
 
 func TestHostWithoutServicesIsRecordedAndLeaves(t *testing.T) {

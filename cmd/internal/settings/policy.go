@@ -3,6 +3,7 @@ package settings
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -18,6 +19,9 @@ type Policy struct {
 	registry.Service
 	// Fields lists those of [PolicyFields] that are set.
 	Fields []string
+	// MergesMeta keeps the stored metadata that Meta does not mention, and removes the keys that it sets
+	// to an empty value.
+	MergesMeta bool
 }
 
 // fieldsOf returns a pointer to each field of s, by the name of its flag.
@@ -34,8 +38,24 @@ func fieldsOf(s *registry.Service) map[string]any {
 // PolicyFields returns the names of a policy's fields, which are those of the flags of "service set".
 func PolicyFields() []string { return sortedKeys(fieldsOf(new(registry.Service))) }
 
+// over returns p with the metadata that results from applying it to stored.
+func (p Policy) over(stored registry.Service) Policy {
+	if p.MergesMeta {
+		merged := map[string]string{}
+		maps.Copy(merged, stored.Meta)
+		maps.Copy(merged, p.Meta)
+		maps.DeleteFunc(merged, func(key, value string) bool {
+			_, given := p.Meta[key]
+			return given && value == ""
+		})
+		p.Meta = merged
+	}
+	return p
+}
+
 // applyTo sets p's fields in s.
 func (p Policy) applyTo(s *registry.Service) {
+	p = p.over(*s)
 	from, to := fieldsOf(&p.Service), fieldsOf(s)
 	for _, name := range p.Fields {
 		reflect.ValueOf(to[name]).Elem().Set(reflect.ValueOf(from[name]).Elem())
@@ -45,7 +65,7 @@ func (p Policy) applyTo(s *registry.Service) {
 
 // compare returns the effect of p on the stored policy.
 func (p Policy) compare(stored registry.Service, exists bool) Difference {
-	before, after := Policy{stored, p.Fields}.describe(), p.describe()
+	before, after := Policy{Service: stored, Fields: p.Fields}.describe(), p.over(stored).describe()
 	if p.Reason != "" && p.Reason != stored.Reason {
 		after.add("reason", scalar(p.Reason))
 	}

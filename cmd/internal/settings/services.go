@@ -50,7 +50,7 @@ func (c Cluster) readServices(ctx context.Context, s *state) error {
 			s.invalid = append(s.invalid, kv.Key)
 			continue
 		}
-		s.services[hostrecord.ServiceName(ref.NS, ref.Svc)] = Policy{policy, all}
+		s.services[hostrecord.ServiceName(ref.NS, ref.Svc)] = Policy{Service: policy, Fields: all}
 	}
 	return err
 }
@@ -65,10 +65,11 @@ func (p *planner) planServices() {
 	for _, name := range sortedKeys(p.want.services) {
 		o, want := object{Services, name}, p.want.services[name]
 		have, exists := p.have.services[name]
+		others := Policy{Service: have.Service, Fields: MissingFrom(all, want.Fields)}
 		want.By = p.By
 		if p.Prune || invalid[registry.ServiceKey(want.NS, want.Name)] {
 			want.Fields = all
-		} else if omitted := (Policy{have.Service, MissingFrom(all, want.Fields)}).describe(); len(omitted) > 0 {
+		} else if omitted := others.describe(); len(omitted) > 0 {
 			p.prune(o.change(Compare(true, omitted, nil)))
 		}
 

@@ -19,7 +19,7 @@ func serviceSetCommand(g *globals) *cobra.Command {
 	var namespace string
 	var wait waitFlag
 	var d overrideFlags
-	var s settings.Policy
+	s := settings.Policy{MergesMeta: true}
 	var dryRun bool
 	cmd := &cobra.Command{
 		Use:   "set SERVICE",
@@ -46,7 +46,7 @@ show -w json' shows the policy.` + skipHelp + ` A new --reason counts as one.`,
 	fs.Uint32Var(&s.MinHealthy, "min-healthy", 0,
 		"report a problem while fewer instances are healthy, however they left; changes no lookup (0: no minimum)")
 	fs.StringSliceVar(&s.Aliases, "alias", nil, "additional DNS names for the service, relative to the DNS zone")
-	fs.StringToStringVar(&s.Meta, "meta", nil, "arbitrary metadata, as KEY=VALUE,…")
+	fs.StringToStringVar(&s.Meta, "meta", nil, "metadata to add or change, as KEY=VALUE,…; KEY= removes a key")
 	fs.StringVar(&s.LBPolicy, "lb", "",
 		"how clients choose among the instances: "+strings.Join(registry.LBPolicies, ", "))
 	fs.StringVar(&s.Affinity, "affinity", "",

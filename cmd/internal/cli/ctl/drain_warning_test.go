@@ -8,7 +8,9 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -109,6 +111,30 @@ func TestDrainsWarnOfServicesLeftWithoutAHealthyInstance(t *testing.T) {
 	f.expectWarnings("node drain w2", "jobs")
 	if _, stderr := f.run("service drain other/h9 mail/h1", exitError); strings.Count(stderr, "Warning") != 1 {
 		t.Errorf("want a warning only for the drain that was stored: %s", stderr)
+	}
+}
+
+func TestHostDrainNamesTheOtherNodesAtItsAddress(t *testing.T) {
+	t.Parallel()
+	f := newRegistryFixture(t)
+	for node, addr := range map[string]string{
+		"h1": "10.0.0.1", "h1-web": "10.0.0.1", "h2": "10.0.0.2", "demo1": "127.0.0.1", "demo2": "127.0.0.1",
+	} {
+		endpoints := []registry.Endpoint{{Addr: addr, Port: 80}}
+		in := registry.Instance{NS: "default", Svc: "web", ID: node, Node: node, Endpoints: endpoints}
+		must.Have(f.client.Put(t.Context(), in.Ref().InstanceKey(), in.Encode()))(t)
+		if node != "h1-web" {
+			must.Have(f.client.Put(t.Context(), hostrecord.HostKey(node), hostrecord.Encode(hostrecord.Host{Addr: addr})))(t)
+		}
+	}
+
+	_, stderr := f.run("node drain h1", 0)
+	_, remedy, _ := strings.Cut(stderr, "muster ctl ")
+	if remedy != "node drain h1-web\n" {
+		t.Fatalf("the drain of h1 warns: %q", stderr)
+	}
+	for _, args := range []string{remedy, "node drain h1", "node drain demo1"} {
+		f.expectWarnings(args)
 	}
 }
 

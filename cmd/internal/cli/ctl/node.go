@@ -56,6 +56,7 @@ func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Cl
 		}
 		if name == "drain" {
 			v.warnOfDrainedNode(records, node)
+			v.warnOfNeighbors(changeCtx, client, records, node)
 		}
 		records = slices.DeleteFunc(records, func(rec registry.Record) bool { return rec.Instance.Worker })
 		seen := map[string]bool{}
@@ -91,8 +92,10 @@ func nodeDrainCommand(g *globals) *cobra.Command {
 		Short: "Stop sending traffic to all service instances on a host",
 		Long: `Stop sending traffic to all instances on a host, including those that register later, until --for
 elapses or 'node resume' is run. Overrides on individual instances are not affected. The command
-warns on standard error of each service that it leaves without a healthy instance. It replaces your
-own earlier drain. The drains of other authors hold, and the command prints the one that ends last.
+warns on standard error of each service that it leaves without a healthy instance, and of each
+other node name that serves at the host's address, such as that of a sidecar with its own identity.
+It replaces your own earlier drain. The drains of other authors hold, and the command prints the one
+that ends last.
 
 A host can be drained before it registers. With --wait, the command then stores the drain but fails,
 because the name may be mistyped.`,

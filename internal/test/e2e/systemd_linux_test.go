@@ -181,8 +181,8 @@ func sidecarGuideUnit(t *testing.T) string {
 	return text
 }
 
-// The test runs the unit file from the registrar guide, with `muster dns` as the wrapped command.
-// The readiness notification therefore comes from a child of the unit's main process.
+// The test runs the sidecar guide's unit for a program that notifies, with `muster dns` as that
+// program. The readiness notification therefore comes from a child of the unit's main process.
 func TestCommandUnderRegistrarNotifiesSystemd(t *testing.T) {
 	client, dns := freePort(t), freePort(t)
 	member := startUnit(t, readFile(t, unitDir+"/muster.service"), "MUSTER_DNS_LISTEN="+freePort(t)+
@@ -190,6 +190,7 @@ func TestCommandUnderRegistrarNotifiesSystemd(t *testing.T) {
 		"/usr/bin/muster", muster, "/var/lib/muster", t.TempDir())
 	member.awaitNotify(t, "READY=1")
 	s := startUnit(t, sidecarGuideUnit(t), "MUSTER_ENDPOINTS="+client, "/usr/bin/muster", muster,
+		"Type=exec", "Type=notify\nNotifyAccess=all",
 		"/usr/bin/web --listen :8080", muster+" dns --endpoints "+client+" --listen "+dns,
 		"--check http:/", "--check tcp:"+dns, " -- ", " --drain-delay 0s -- ")
 	s.awaitNotify(t, "READY=1")

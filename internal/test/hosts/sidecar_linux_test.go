@@ -5,11 +5,10 @@ import (
 	"testing"
 )
 
-// sidecarWeb is the guide's program. It reports readiness, survives SIGHUP and dies of SIGTERM.
+// sidecarWeb is the guide's program. It does not notify systemd, survives SIGHUP and dies of SIGTERM.
 const sidecarWeb = `#!/bin/sh
 trap 'touch /srv/reloaded' HUP
 busybox httpd -f -p 8080 -h /srv &
-systemd-notify --ready
 while :; do sleep 0.1; done`
 
 func TestTheGuidesSidecarsDrainAndRestart(t *testing.T) {
@@ -46,7 +45,7 @@ func TestTheGuidesSidecarPassesOnItsWatchdogAndSocket(t *testing.T) {
 func (m *machine) checkSidecarWatchdog(unit string) {
 	m.add("/usr/bin/web", watchedWeb)
 	m.run("chmod +x /usr/bin/web")
-	m.addUnit("web", strings.Replace(unit, "[Service]", "[Service]\nWatchdogSec=6", 1))
+	m.addUnit("web", strings.Replace(unit, "Type=exec", "Type=notify\nNotifyAccess=all\nWatchdogSec=6", 1))
 	m.awaitAnswer("web", hostAddr)
 
 	m.run("sleep 13") // two intervals of the watchdog
@@ -65,10 +64,8 @@ func (m *machine) checkSidecarWatchdog(unit string) {
 func (m *machine) checkSidecarSocket(unit string) {
 	m.run("systemd-run busybox httpd -f -p 127.0.0.1:8081 -h /srv")
 	m.add("/etc/systemd/system/activated.socket", "[Socket]\nListenStream=8080")
-	m.add("/etc/systemd/system/activated.service", strings.NewReplacer(
-		"Type=notify", "Type=exec",
-		"/usr/bin/web --listen :8080", "/lib/systemd/systemd-socket-proxyd 127.0.0.1:8081",
-	).Replace(unit))
+	m.add("/etc/systemd/system/activated.service",
+		strings.Replace(unit, "/usr/bin/web --listen :8080", "/lib/systemd/systemd-socket-proxyd 127.0.0.1:8081", 1))
 	m.eventually("curl -fsS localhost:8081")
 	m.run("systemctl start activated.socket")
 

@@ -116,11 +116,10 @@ func TestReadmeFiguresMatchMeasurements(t *testing.T) {
 		says(incident, downtime(row, "DNS, Muster"), downtime(row, "DNS, Consul"))
 	}
 
-	if ratio := median(ratios(t, "Ordinary gRPC clients", "CPU ratio", "idle")); ratio < 0.4 || ratio > 0.6 {
-		t.Errorf("the median request costs %v of etcd's CPU time, which is not about half", ratio)
-	}
-	says("A request typically costs about half")
-	says("A single client's write costs %v", measured(t, "Put, one client", "CPU ratio")[0])
+	costs := ratios(t, "Ordinary gRPC clients", "CPU ratio", "idle")
+	says("A request typically costs %.2f of etcd's CPU time", median(costs))
+	says("from %v to %v of it", costs[0], costs[len(costs)-1])
+	says("%v times as much as etcd", measured(t, "Peak while the keys are written, MiB", "Ratio")[0])
 	says("%v of etcd's memory for 100,000 keys, and %v for a million",
 		measured(t, "100,000 keys, MiB", "Ratio")[0], measured(t, "Resident memory, MiB", "Ratio")[0])
 	rates := ratios(t, "Beside NATS JetStream", "Ratio", "Delay") // of three members
@@ -128,12 +127,12 @@ func TestReadmeFiguresMatchMeasurements(t *testing.T) {
 	says("from %v to %v times", rates[0], rates[len(rates)-1])
 	says("Killing members 200 times under load lost no data, and stopped writes for at most %v s",
 		slices.Max(measured(t, "Members are killed 200 times under load", "Result")))
-	current := measured(t, "Until all hosts are current after the leader is killed", "10,000 hosts")
+	current := measured(t, "Until all hosts are current after the leader is killed", "10,000 hosts†")
 	says("10,000 simulated hosts")
-	says("%v to %v s", current[0], current[1])
+	says("about %v s", current[0])
 
-	// What remains describes the method, or is in no table.
-	for _, text := range []string{"90 s", "1.7.3", "ONLY=compared", "ONLY=reported", "1.34 times as much as etcd"} {
+	// What remains describes the method.
+	for _, text := range []string{"90 s", "1.7.3", "ONLY='compared|reported'"} {
 		if !strings.Contains(read(t, measurements), text) {
 			t.Errorf("measurements.md does not say %q", text)
 		}

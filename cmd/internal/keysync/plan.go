@@ -120,7 +120,7 @@ type Plan struct {
 
 	batches         [][]*Change // the changes of each transaction
 	fromHistory     bool        // the wanted state is an earlier revision in the cluster
-	hasFolder       bool        // either state has a key under the prefix followed by a slash
+	isName          bool        // in either state, the prefix seems to be the name of a key or a folder
 	moves           bool        // each deleted key has a copy, so the store does not grow by it
 	needsCompaction bool        // the changes fit only once the cluster has discarded history
 }
@@ -219,11 +219,11 @@ func (p *Plan) compare(ctx context.Context, c Cluster, g goal, o Options) error 
 	}
 	d := differ{plan: p, goal: g, system: o.System, previewed: o.Previewed, wanted: wanted, now: now}
 	var paths v2Paths
-	used, folder := usages{}, g.prefix+"/"
+	used := usages{}
 	fits := func() bool { return o.MaxBytes <= 0 || d.size <= o.MaxBytes }
 	err = merge(listings, o.Progress, func(key string, e []*entry) bool {
 		planned := len(p.Changes)
-		p.hasFolder = p.hasFolder || strings.HasPrefix(key, folder)
+		p.isName = p.isName || key == g.prefix || SuggestsFolder(g.prefix, key)
 		used.note(e[0])
 		used.note(e[1])
 		switch {

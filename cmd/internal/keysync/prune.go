@@ -50,9 +50,9 @@ func (p *Plan) checkPruning(f *File) error {
 	return nil
 }
 
-// CheckSiblings returns [ErrSlashMissing] if the plan's prefix is the name of a folder without its
-// slash, and the plan changes or deletes keys beside that folder. Creating such keys loses nothing,
-// and is needed after a delete with the same prefix.
+// CheckSiblings returns [ErrSlashMissing] if the plan's prefix seems to be the name of a key or a
+// folder, and the plan changes or deletes keys beside it. Creating such keys loses nothing, and is
+// needed after a delete with the same prefix.
 func (p *Plan) CheckSiblings() error {
 	var siblings Warning
 	for _, c := range p.Changes {
@@ -60,11 +60,17 @@ func (p *Plan) CheckSiblings() error {
 			siblings.add(name)
 		}
 	}
-	if siblings.Count == 0 || !p.hasFolder {
+	if siblings.Count == 0 || !p.isName {
 		return nil
 	}
-	return refuse(ErrSlashMissing, "the prefix %s lacks a slash, so this would change or delete %s beside %s (%s)",
-		Display(p.Prefix), Keys(siblings.Count), Display(p.Prefix+"/"), strings.Join(siblings.Examples, ", "))
+	return refuse(ErrSlashMissing, "the prefix %s lacks a slash, so this would change or delete %s beside it (%s)",
+		Display(p.Prefix), Keys(siblings.Count), strings.Join(siblings.Examples, ", "))
+}
+
+// SuggestsFolder reports whether a key that has the prefix shows that folders are in use there, so
+// that the prefix is probably a folder's name. For /shop, both /shop/a and /shopping/a do.
+func SuggestsFolder(prefix, key string) bool {
+	return endsInName(prefix) && strings.Contains(key[len(prefix):], "/")
 }
 
 // siblingOf reports whether a key matches prefix only because that does not end in a slash. It

@@ -12,7 +12,7 @@ import (
 
 // delFlags holds the flags of del, which is both a command and an operation in the input of txn.
 type delFlags struct {
-	prefix, fromKey, ranged, prevKV, system bool
+	prefix, fromKey, ranged, prevKV, system, literal bool
 }
 
 func (o *delFlags) register(f *pflag.FlagSet) {
@@ -21,20 +21,21 @@ func (o *delFlags) register(f *pflag.FlagSet) {
 	f.BoolVar(&o.ranged, "range", false, "confirm that the two arguments are a range of keys")
 	f.BoolVar(&o.prevKV, "prev-kv", false, "also print the deleted keys and values")
 	f.BoolVar(&o.system, systemFlag, false, "also delete Muster's own keys under "+keyspace.Root)
+	addLiteralFlag(f, &o.literal)
 }
 
 func delCommand(g *globals) *cobra.Command {
 	var o delFlags
 	var undo syncFlags
-	var literal bool
 	cmd := &cobra.Command{
 		Use:   "del KEY [RANGE_END]",
 		Short: "Delete a key or a range of keys",
 		Long: `Delete a key, or the keys from KEY up to but not including RANGE_END, and print the number of
 deleted keys.
 
-Two arguments mean a range, not two keys, so they need --range. Without --literal, --prefix is
-refused if there are keys both in the folder KEY/ and beside it, as with /shop/ and /shopping/.
+Two arguments mean a range, not two keys, so they need --range. With --prefix, a KEY such as /shop
+needs --literal if it matches both a folder and keys outside /shop/, as it does with /shopping/a.
+That check covers the first 1,000 keys on each side of the folder, and needs permission to read.
 
 Muster's own keys under /muster/ are kept, unless the range lies inside /muster/ or --include-system
 is given. After deleting such keys, the command prints the 'undo' command that brings them back.
@@ -52,11 +53,10 @@ Deleting a queue's keys also ends its pause, with a warning. 'queue cancel --all
 			if err != nil {
 				return nil, err
 			}
-			switch {
-			case len(args) > 1 && !o.ranged:
-				err = v.confirmRange(ctx, args[0], args[1])
-			case o.prefix && !literal && !v.isEtcdctl():
-				err = v.checkBesideFolder(ctx, args[0])
+			if v.isEtcdctl() && len(args) > 1 && !o.ranged {
+				err = v.waitBeforeDelete(ctx, args[0], args[1])
+			} else {
+				err = o.refuseMistake(ctx, v, args)
 			}
 			if err != nil {
 				return nil, err
@@ -82,7 +82,6 @@ Deleting a queue's keys also ends its pause, with a warning. 'queue cancel --all
 		}),
 	}
 	o.register(cmd.Flags())
-	addLiteralFlag(cmd.Flags(), &literal)
 	return cmd
 }
 
@@ -95,4 +94,16 @@ func (o *delFlags) request(args []string) (*pb.DeleteRangeRequest, error) {
 		return nil, err
 	}
 	return &pb.DeleteRangeRequest{Key: key, RangeEnd: end, PrevKv: o.prevKV}, nil
+}
+
+// operation is like request, for a transaction.
+func (o *delFlags) operation(args []string, asEtcdctl bool) (*pb.RequestOp, error) {
+	req, err := o.request(args)
+	if err != nil {
+		return nil, err
+	}
+	if parts := o.aroundSystem(req, asEtcdctl); parts != nil {
+		return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: parts}}, nil
+	}
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: req}}, nil
 }

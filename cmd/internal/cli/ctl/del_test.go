@@ -71,18 +71,29 @@ func TestDelSparesKeysThatWereProbablyNotMeant(t *testing.T) {
 	cluster := mustertest.Start(t, 1, "--unsafe-no-fsync", "--bcrypt-cost=4")
 	r := &syncRig{T: t, endpoint: cluster.Endpoints()[0], client: cluster.Client(), asMuster: true}
 
-	r.put("v", "app/a", "app/b", "app/c")
-	r.run(t.Context(), "del app/a app/c", exitArgs, "not two keys", "--range")
-	r.ok("del app/a app/c --range", "2\n")
-
-	for _, sibling := range []string{"/shop-admin/1", "/shop0", "/shopping/1"} {
-		r.put("v", "/shop", "/shop/1", sibling)
-		r.run(t.Context(), "del /shop --prefix", exitArgs, "such as "+sibling, "--literal")
-		r.ok("del /shop --prefix --literal", "3\n")
-	}
-	for _, keys := range [][]string{{"/shop", "/shop/1"}, {"/shop1", "/shop2/1"}} {
-		r.put("v", keys...)
-		r.ok("del /shop --prefix", "2\n")
+	for _, c := range []struct{ keys, args, refusal, flag, deleted string }{
+		{"app/a app/b app/c", "app/a app/c", "not two keys", "--range", "2"},
+		{"/shop /shop/1 /shop-admin", "/shop --prefix", "such as /shop-admin", "--literal", "3"},
+		{"/shop/1 /shop0", "/shop --prefix", "such as /shop0", "--literal", "2"},
+		{"/shopping/1", "/shop --prefix", "such as /shopping/1", "--literal", "1"},
+		{"/shop /shop/1", "/shop --prefix", "", "", "2"},
+		{"/shop /shop1 /shop2", "/shop --prefix", "", "", "3"},
+		{"/shop-1/a /shop-2/a", "/shop- --prefix", "", "", "2"},
+	} {
+		for _, inTxn := range []bool{false, true} {
+			command := func(args string) string {
+				r.input = "\ndel " + args + "\n\n\n"
+				if inTxn {
+					return "txn"
+				}
+				return "del " + args
+			}
+			r.put("v", strings.Fields(c.keys)...)
+			if c.refusal != "" {
+				r.run(t.Context(), command(c.args), exitArgs, c.refusal, c.flag)
+			}
+			r.ok(command(c.args+" "+c.flag), c.deleted+"\n")
+		}
 	}
 
 	r.put("v", "/shop/1", "/shopping/1")

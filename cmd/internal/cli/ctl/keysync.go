@@ -320,19 +320,19 @@ func (job syncJob) refusalFailure(err error) error {
 	if err == nil {
 		return nil
 	}
-	hint := "nothing was changed"
+	code, hint := exitError, "nothing was changed"
 	switch {
 	case errors.Is(err, keysync.ErrPruneEmpty):
 		hint += "; check that the export named the right prefix, or add --force to delete the keys"
 	case errors.Is(err, keysync.ErrPruneSiblings):
 		hint += "; " + job.folderRemedy + " to prune only that folder, or add --force to delete those keys too"
 	case errors.Is(err, keysync.ErrSlashMissing):
-		hint += "; " + slashRemedy
+		code, hint = exitArgs, hint+"; "+slashRemedy
 	case errors.Is(err, sdk.ErrPermissionDenied):
 		hint += "; " + permissionRemedy
 	case errors.Is(err, sdk.ErrNoSpace):
 		hint += "; first save the old keys with 'export --at', because they may be compacted soon; " +
 			"then raise --quota-backend-bytes or free space with 'compaction'"
 	}
-	return &failure{code: exitError, text: err.Error(), hint: hint, cause: err}
+	return &failure{code: code, text: err.Error(), hint: hint, cause: err}
 }

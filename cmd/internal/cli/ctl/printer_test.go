@@ -149,7 +149,8 @@ func FuzzTransactionLines(f *testing.F) {
 				t.Errorf("%q parses as %v, formats as %s and parses again as %v, %v", line, c, compareLine(t, c), again, err)
 			}
 		}
-		if r, err := parseRequest(line, false); err == nil && r.GetRequest() == nil {
+		del := func(o *delFlags, args []string) (*pb.RequestOp, error) { return o.operation(args, false) }
+		if r, err := parseRequest(line, del); err == nil && r.GetRequest() == nil {
 			t.Errorf("%q makes an empty request", line)
 		}
 	})

@@ -25,7 +25,7 @@ and the requests to run otherwise.
 A condition has the form TARGET("KEY") OP "OPERAND". TARGET is value, version, create, mod or lease
 (or val, ver, c, m), and OP is =, !=, < or >. Lease IDs are as 'muster ctl lease' takes them. A key
 that does not exist has version "0". A request is a get, put or del command with its flags. Like the
-command, a del keeps the keys under /muster/.`,
+command, a del keeps the keys under /muster/, and may need --range or --literal.`,
 		Example: `  # create the key unless it exists
   muster ctl txn <<'EOF'
   version("leader") = "0"
@@ -48,7 +48,13 @@ command, a del keeps the keys under /muster/.`,
 					fmt.Fprintln(v.out, text)
 				}
 			}
-			req, err := readTxn(v.in, prompt, v.isEtcdctl())
+			req, err := readTxn(v.in, prompt, func(o *delFlags, args []string) (*pb.RequestOp, error) {
+				op, err := o.operation(args, v.isEtcdctl())
+				if err != nil {
+					return nil, err
+				}
+				return op, o.refuseMistake(ctx, v, args)
+			})
 			if err != nil {
 				return err
 			}
@@ -84,7 +90,7 @@ func badInput(format string, args ...any) error {
 
 // readTxn reads a transaction's three sections: the conditions, the requests to run if they hold,
 // and the requests to run otherwise.
-func readTxn(in io.Reader, prompt func(string), asEtcdctl bool) (*pb.TxnRequest, error) {
+func readTxn(in io.Reader, prompt func(string), del delParser) (*pb.TxnRequest, error) {
 	lines := bufio.NewReader(in)
 	req := &pb.TxnRequest{}
 	prompt("compares:")
@@ -102,7 +108,7 @@ func readTxn(in io.Reader, prompt func(string), asEtcdctl bool) (*pb.TxnRequest,
 		}
 		prompt(part.name + " requests (get, put, del):")
 		err = readSection(lines, func(line string) error {
-			op, err := parseRequest(line, asEtcdctl)
+			op, err := parseRequest(line, del)
 			*part.ops = append(*part.ops, op)
 			return err
 		})

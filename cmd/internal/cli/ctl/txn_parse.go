@@ -81,8 +81,11 @@ func cutQuoted(s string) (value, rest string, ok bool) {
 	return value, s[len(quoted):], err == nil
 }
 
+// A delParser returns the operation for a "del" line.
+type delParser func(o *delFlags, args []string) (*pb.RequestOp, error)
+
 // parseRequest parses a line that contains a "get", "put" or "del" command.
-func parseRequest(line string, asEtcdctl bool) (*pb.RequestOp, error) {
+func parseRequest(line string, del delParser) (*pb.RequestOp, error) {
 	words, err := splitWords(line)
 	if err != nil {
 		return nil, err
@@ -112,16 +115,7 @@ func parseRequest(line string, asEtcdctl bool) (*pb.RequestOp, error) {
 	case "del":
 		var o delFlags
 		o.register(f)
-		request = func(args []string) (*pb.RequestOp, error) {
-			req, err := o.request(args)
-			if err != nil {
-				return nil, err
-			}
-			if parts := o.aroundSystem(req, asEtcdctl); parts != nil {
-				return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: parts}}, nil
-			}
-			return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: req}}, nil
-		}
+		request = func(args []string) (*pb.RequestOp, error) { return del(&o, args) }
 	default:
 		return nil, badInput("invalid txn request: %s", line)
 	}

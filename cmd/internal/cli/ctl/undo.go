@@ -49,8 +49,9 @@ drains and maintenance then come back until their deadlines.
 Queues, topics, counters, barriers and the records of hosts only get back what they lack: no item or
 message is deleted, and no sequence number is lowered. The preview lists what is skipped, and why.
 
-Without --literal, the command refuses to change or delete keys beside the folder PREFIX/, as the
-prefix /shop would do in /shopping/.
+If PREFIX ends in a letter or digit and matches a folder, or is itself a key, the command needs
+--literal to change or delete the keys beside it, as the prefix /shop would do in /shopping/. To
+restore one key, use 'get --at' and 'put'.
 
 If the revision has been compacted, --from reads it from a backup archive.`,
 		Example: `  muster ctl undo /shop/ --to 10m

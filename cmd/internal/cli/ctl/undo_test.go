@@ -245,23 +245,26 @@ func testStalePreview(r *syncRig) {
 }
 
 func testUndoBesideAFolder(r *syncRig) {
-	undo := fmt.Sprint("undo /team --yes --to ", r.put("old", "/team/1", "/teams/1"))
+	first := r.put("old", "/team/1", "/teams/1")
+	undo := fmt.Sprint("undo /team --yes --to ", first)
 	r.ok("del /team --prefix")
 	r.ok(r.suggested(r.ok(undo, "2 created")), "2 deleted")
 	r.ok(undo, "2 created")
 
 	r.put("new", "/team/1", "/teams/1", "/teams/2")
-	r.run(r.Context(), undo, exitError, "2 keys beside /team/ (/teams/)", "--literal")
+	r.run(r.Context(), undo, exitArgs, "2 keys beside it (/teams/)", "--literal")
 	r.expectKeys("/team", "/team/1 new /teams/1 new /teams/2 new")
 	reverse := r.suggested(r.ok(undo + " --literal"))
 	r.expectKeys("/team", "/team/1 old /teams/1 old")
 	r.ok(reverse)
 	r.expectKeys("/team", "/team/1 new /teams/1 new /teams/2 new")
 
-	// Without a folder of that name, the prefix can only be meant as text.
-	rev := r.put("old", "/job1")
-	r.put("new", "/job1", "/job2")
-	r.ok(fmt.Sprint("undo /job --yes --to ", rev), "1 changed, 1 deleted")
+	rev := r.put("old", "/job1", "/job10")
+	r.put("new", "/job1", "/job10", "/job2")
+	r.run(r.Context(), fmt.Sprint("undo /job1 --yes --to ", rev), exitArgs, "1 key beside it (/job10)")
+	r.run(r.Context(), fmt.Sprint("undo /tea --yes --to ", first), exitArgs, "(/team/, /teams/)")
+	// Without a folder or a key of that name, the prefix can only be meant as text.
+	r.ok(fmt.Sprint("undo /job --yes --to ", rev), "2 changed, 1 deleted")
 }
 
 func testPruneRefusals(r *syncRig) {

@@ -6,7 +6,6 @@ import (
 	"net"
 	"slices"
 
-	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry"
@@ -58,27 +57,28 @@ func (v *invocation) warnOfDrainedNode(records []registry.Record, node string) {
 	}
 }
 
-// warnOfNeighbors names the other nodes that have undrained instances at a host's address. They are
-// not drained with it, because hosts behind one NAT address look the same, and because a resume could
-// not find a sidecar that has yet to restart.
-func (v *invocation) warnOfNeighbors(ctx context.Context, c *sdk.Client, records []registry.Record, node string) {
-	res, _ := c.Get(ctx, hostrecord.HostKey(node)) // the drain has succeeded, so an error only omits the warning
+// neighborsOf returns the other nodes that have drained, or undrained, instances at a host's address.
+// They do not change with the host, because hosts behind one NAT address look the same, and because a
+// resume could not find a sidecar that has yet to restart.
+func neighborsOf(
+	ctx context.Context, c *sdk.Client, records []registry.Record, node string, drained bool,
+) (nodes []string) {
+	res, _ := c.Get(ctx, hostrecord.HostKey(node)) // the change has succeeded, so an error only omits a warning
 	kv, _ := res.First()
 	host, err := hostrecord.Decode[hostrecord.Host](kv.Value)
 	if err != nil || host.Addr == "" || net.ParseIP(host.Addr).IsLoopback() {
-		return
+		return nil
 	}
 
 	isAtHost := func(e registry.Endpoint) bool { return e.Addr == host.Addr }
 	seen := map[string]bool{node: true, "": true}
 	for _, rec := range records {
 		other, isDrained := rec.Instance.Node, rec.Override != nil && rec.Override.Admin != ""
-		if !seen[other] && !isDrained && slices.ContainsFunc(rec.Instance.Endpoints, isAtHost) {
-			seen[other] = true
-			v.notef("Warning: the node %s also serves at %s, and is not drained. To drain it, run\n  %s\n",
-				other, host.Addr, "muster ctl node drain "+termescape.ShellArgs(other))
+		if !seen[other] && isDrained == drained && slices.ContainsFunc(rec.Instance.Endpoints, isAtHost) {
+			seen[other], nodes = true, append(nodes, other)
 		}
 	}
+	return nodes
 }
 
 // warnIfNoneHealthy warns unless a healthy instance of a service can take over from the drained

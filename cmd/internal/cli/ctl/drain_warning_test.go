@@ -128,13 +128,15 @@ func TestHostDrainNamesTheOtherNodesAtItsAddress(t *testing.T) {
 		}
 	}
 
-	_, stderr := f.run("node drain h1", 0)
-	_, remedy, _ := strings.Cut(stderr, "muster ctl ")
-	if remedy != "node drain h1-web\n" {
-		t.Fatalf("the drain of h1 warns: %q", stderr)
-	}
-	for _, args := range []string{remedy, "node drain h1", "node drain demo1"} {
-		f.expectWarnings(args)
+	for _, c := range []struct{ verb, flags string }{{"drain", " --for 2h0m0s"}, {"resume", ""}} {
+		_, stderr := f.run("node "+c.verb+" h1"+c.flags, 0)
+		_, remedy, _ := strings.Cut(stderr, "ctl node ")
+		if !strings.HasPrefix(remedy, c.verb+" h1-web"+c.flags+" --endpoints") || strings.Count(stderr, "Warning") != 1 {
+			t.Fatalf("the %s of h1 warns: %q", c.verb, stderr)
+		}
+		for _, args := range []string{remedy, c.verb + " h1", c.verb + " demo1"} {
+			f.expectWarnings("node " + args)
+		}
 	}
 }
 

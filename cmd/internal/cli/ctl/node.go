@@ -29,7 +29,9 @@ func nodeCommand(g *globals) *cobra.Command {
 // then waits until the change has reached the watchers of the node's services.
 func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Client, string) (change, error)) *cobra.Command {
 	var wait waitFlag
+	var typed syncFlags
 	name := cmd.Name()
+	cmd.PreRun = typed.record
 	cmd.Use += " NODE"
 	cmd.RunE = g.runPrinting(changesResult{}, func(ctx context.Context, v *invocation, args []string) error {
 		if len(args) != 1 {
@@ -56,7 +58,10 @@ func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Cl
 		}
 		if name == "drain" {
 			v.warnOfDrainedNode(records, node)
-			v.warnOfNeighbors(changeCtx, client, records, node)
+		}
+		for _, other := range neighborsOf(changeCtx, client, records, node, name == "resume") {
+			v.notef("Warning: the node %s serves at the same address, and needs its own command:\n  %s\n",
+				other, typed.commandLine(v, name, other, typed.local, false))
 		}
 		records = slices.DeleteFunc(records, func(rec registry.Record) bool { return rec.Instance.Worker })
 		seen := map[string]bool{}

@@ -106,6 +106,7 @@ func TestALeftoverAcceptSourceDoesNotUndoALaterFailover(t *testing.T) {
 		us.put("/eu/config/a", "us")
 		pass(2 * time.Second)
 		us.holds("map[a:us]", "a")
+		contains(t, us.cursor().Problems(), "first restart it without")
 
 		for _, changes := range [][]func(*Config){{config, accepting}, {config, accepting}, {config}} {
 			stop()

@@ -63,6 +63,9 @@ func (c Cursor) Problems() []string {
 		lines = append(lines, fmt.Sprintf("%d more keys could not be replicated: see the log of 'muster link'", more))
 	}
 	lines = append(lines, c.Held.Problem(), c.Overwritten.Problem(), c.Holding())
+	if c.Accepting && (c.Held.Count > 0 || (c.To != "" && !c.Replaced.IsZero())) {
+		lines = append(lines, "the link already runs with --accept-source, which acts only once, so first restart it without")
+	}
 	for _, warning := range c.Warnings {
 		// A fault of the credentials, "in the source cluster, FAULT", may also be what stops the link.
 		if _, fault, ok := strings.Cut(warning, " cluster, "); !ok || !strings.Contains(c.Error, fault) {

@@ -64,7 +64,8 @@ func (c Cursor) Problems() []string {
 	}
 	lines = append(lines, c.Held.Problem(), c.Overwritten.Problem(), c.Holding())
 	if c.Accepting && (c.Held.Count > 0 || (c.To != "" && !c.Replaced.IsZero())) {
-		lines = append(lines, "the link already runs with --accept-source, which acts only once, so first restart it without")
+		lines = append(lines,
+			"the link already runs with --accept-source, which acts only once, so first restart it without")
 	}
 	for _, warning := range c.Warnings {
 		// A fault of the credentials, "in the source cluster, FAULT", may also be what stops the link.

@@ -57,12 +57,10 @@ func (v *invocation) warnOfDrainedNode(records []registry.Record, node string) {
 	}
 }
 
-// neighborsOf returns the other nodes that have drained, or undrained, instances at a host's address.
-// They do not change with the host, because hosts behind one NAT address look the same, and because a
-// resume could not find a sidecar that has yet to restart.
-func neighborsOf(
-	ctx context.Context, c *sdk.Client, records []registry.Record, node string, drained bool,
-) (nodes []string) {
+// neighborsOf returns the other nodes that have instances at a host's address. They are not drained
+// with the host, because hosts behind one NAT address look the same, and because a resume could not
+// find a sidecar that has yet to restart.
+func neighborsOf(ctx context.Context, c *sdk.Client, records []registry.Record, node string) (nodes []string) {
 	res, _ := c.Get(ctx, hostrecord.HostKey(node)) // the change has succeeded, so an error only omits a warning
 	kv, _ := res.First()
 	host, err := hostrecord.Decode[hostrecord.Host](kv.Value)
@@ -73,12 +71,19 @@ func neighborsOf(
 	isAtHost := func(e registry.Endpoint) bool { return e.Addr == host.Addr }
 	seen := map[string]bool{node: true, "": true}
 	for _, rec := range records {
-		other, isDrained := rec.Instance.Node, rec.Override != nil && rec.Override.Admin != ""
-		if !seen[other] && isDrained == drained && slices.ContainsFunc(rec.Instance.Endpoints, isAtHost) {
+		if other := rec.Instance.Node; !seen[other] && slices.ContainsFunc(rec.Instance.Endpoints, isAtHost) {
 			seen[other], nodes = true, append(nodes, other)
 		}
 	}
 	return nodes
+}
+
+// isDrainedBy reports whether the drain of a node that ends last is known to be the author's.
+func isDrainedBy(ctx context.Context, c *sdk.Client, node, author string) bool {
+	res, _ := c.Get(ctx, registry.NodeOverrideKey(node))
+	kv, _ := res.First()
+	o, err := registry.DecodeOverride(registry.Ref{}, kv.Value)
+	return err == nil && o.By == author
 }
 
 // warnIfNoneHealthy warns unless a healthy instance of a service can take over from the drained

@@ -124,19 +124,27 @@ func TestHostDrainNamesTheOtherNodesAtItsAddress(t *testing.T) {
 		in := registry.Instance{NS: "default", Svc: "web", ID: node, Node: node, Endpoints: endpoints}
 		must.Have(f.client.Put(t.Context(), in.Ref().InstanceKey(), in.Encode()))(t)
 		if node != "h1-web" {
-			must.Have(f.client.Put(t.Context(), hostrecord.HostKey(node), hostrecord.Encode(hostrecord.Host{Addr: addr})))(t)
+			record := hostrecord.Encode(hostrecord.Host{Addr: addr})
+			must.Have(f.client.Put(t.Context(), hostrecord.HostKey(node), record))(t)
 		}
 	}
 
 	for _, c := range []struct{ verb, flags string }{{"drain", " --for 2h0m0s"}, {"resume", ""}} {
 		_, stderr := f.run("node "+c.verb+" h1"+c.flags, 0)
 		_, remedy, _ := strings.Cut(stderr, "ctl node ")
-		if !strings.HasPrefix(remedy, c.verb+" h1-web"+c.flags+" --endpoints") || strings.Count(stderr, "Warning") != 1 {
+		if !strings.HasPrefix(remedy, c.verb+" h1-web"+c.flags+" --end") || strings.Count(stderr, "Warning") != 1 {
 			t.Fatalf("the %s of h1 warns: %q", c.verb, stderr)
 		}
-		for _, args := range []string{remedy, c.verb + " h1", c.verb + " demo1"} {
-			f.expectWarnings("node " + args)
+		f.expectWarnings("node " + remedy)
+		f.expectWarnings("node " + c.verb + " demo1")
+	}
+
+	for _, drain := range []string{"service drain web/h1-web", "node drain h1-web --by ann --for 1m"} {
+		f.run(drain, 0)
+		if _, stderr := f.run("node drain h1", 0); !strings.Contains(stderr, "node drain h1-web") {
+			t.Errorf("after %s, the drain of h1 warns: %q", drain, stderr)
 		}
+		f.expectWarnings("node resume h1")
 	}
 }
 

@@ -327,7 +327,7 @@ func (job syncJob) refusalFailure(err error) error {
 	case errors.Is(err, keysync.ErrPruneSiblings):
 		hint += "; " + job.folderRemedy + " to prune only that folder, or add --force to delete those keys too"
 	case errors.Is(err, keysync.ErrSlashMissing):
-		code, hint = exitArgs, hint+"; "+slashRemedy
+		code, hint = exitArgs, hint+"; "+slashRemedy+"; to restore one key, use 'get --at' and 'put'"
 	case errors.Is(err, sdk.ErrPermissionDenied):
 		hint += "; " + permissionRemedy
 	case errors.Is(err, sdk.ErrNoSpace):

@@ -27,7 +27,9 @@ func nodeCommand(g *globals) *cobra.Command {
 
 // nodeChange sets up cmd to change a node by calling the given callback. With --wait, the command
 // then waits until the change has reached the watchers of the node's services.
-func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Client, string) (change, error)) *cobra.Command {
+func nodeChange(
+	g *globals, d *overrideFlags, cmd *cobra.Command, do func(context.Context, *sdk.Client, string) (change, error),
+) *cobra.Command {
 	var wait waitFlag
 	var typed syncFlags
 	name := cmd.Name()
@@ -59,7 +61,10 @@ func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Cl
 		if name == "drain" {
 			v.warnOfDrainedNode(records, node)
 		}
-		for _, other := range neighborsOf(changeCtx, client, records, node, name == "resume") {
+		for _, other := range neighborsOf(changeCtx, client, records, node) {
+			if name == "resume" && !isDrainedBy(changeCtx, client, other, d.override(registry.Override{}).By) {
+				continue // the printed command would end someone else's drain
+			}
 			v.notef("Warning: the node %s serves at the same address, and needs its own command:\n  %s\n",
 				other, typed.commandLine(v, name, other, typed.local, false))
 		}
@@ -92,7 +97,7 @@ func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Cl
 func nodeDrainCommand(g *globals) *cobra.Command {
 	var d overrideFlags
 	var maintenance bool
-	cmd := nodeChange(g, &cobra.Command{
+	cmd := nodeChange(g, &d, &cobra.Command{
 		Use:   "drain",
 		Short: "Stop sending traffic to all service instances on a host",
 		Long: `Stop sending traffic to all instances on a host, including those that register later, until --for
@@ -119,7 +124,7 @@ because the name may be mistyped.`,
 
 func nodeResumeCommand(g *globals) *cobra.Command {
 	var d overrideFlags
-	cmd := nodeChange(g, &cobra.Command{
+	cmd := nodeChange(g, &d, &cobra.Command{
 		Use:   "resume",
 		Short: "End the drain or maintenance of a host",
 		Long: `End the drain or maintenance of a host. If you have set one, only yours ends. Otherwise all do. The

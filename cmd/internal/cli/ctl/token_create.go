@@ -2,7 +2,6 @@ package ctl
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -273,8 +272,8 @@ func (v *invocation) checkNoHostIsConfined(ctx context.Context, name string) err
 	}
 	return &failure{
 		code: exitArgs,
-		text: fmt.Sprintf("there is no identity %s whose permissions the token could keep", enroll.User(enroll.Agent, name)),
-		hint: "check the name with 'identity list', or add --group GROUP or --services NAMES; '*.*' allows all services",
+		text: "there is no identity " + enroll.User(enroll.Agent, name) + " whose permissions the token could keep",
+		hint: "check the name with 'identity list', or add --group GROUP or --services NAMES; '*' allows all",
 	}
 }
 

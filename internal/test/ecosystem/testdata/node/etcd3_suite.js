@@ -23,3 +23,17 @@ etcd3.Etcd3 = class extends Etcd3 {
 require(`${ETCD3}/lib/test/util`).Proxy.prototype.address = function () {
   return `localhost:${this.port}`;
 };
+
+// One test revokes a lease while its first renewal is in flight, and listens for the loss only after
+// the revocation has returned. The renewal's reply may come first, so repeat a loss to a late listener.
+const lease = etcd3.Lease.prototype;
+const { emitLoss, once } = lease;
+lease.emitLoss = function (error) {
+  this.loss = error;
+  return emitLoss.call(this, error);
+};
+lease.once = function (event, listener) {
+  if (event !== 'lost' || !this.loss) return once.call(this, event, listener);
+  Promise.resolve(this.loss).then(listener);
+  return this;
+};

@@ -31,8 +31,10 @@ The label "copy" is "registry", or "keys" followed by a space and the local pref
 	{"Agent", "agent_", `Agents export these. "muster dns" and "muster registrar" export those that apply to them.`},
 	{"The agent's etcd endpoint", "agent_etcd_", `Agents with "--etcd-listen" and "muster grpc-proxy" export these.`},
 	{"Memory budget", "budget_", `Members and agents export these. The label "part" is "answers" for responses, or "requests".`},
-	{"Certificates", "certificate_",
-		"Members, agents, registrars, DNS servers, gRPC proxies, links and backup processes export these."},
+	{
+		"Certificates", "certificate_",
+		"Members, agents, registrars, DNS servers, gRPC proxies, links and backup processes export these.",
+	},
 	{"Backup process", "backup_", `"muster backup run" exports these.`},
 }
 

@@ -146,6 +146,7 @@ func TestImportCheckReportsADifferenceByItsExitCode(t *testing.T) {
 
 	r.requireNoChange(func() {
 		got, want := r.run(t.Context(), "import - --prune --check", exitDrift), r.ok("import - --prune")
+		want = strings.Replace(want, "    - 2\n", "", 1) // only the preview quotes values
 		if got != want || !strings.Contains(got, "delete /shop/b") {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}

@@ -21,7 +21,7 @@ func externalCommand(agent Agent) *cobra.Command {
 		Short: "Copy the nodes that have no agent, with their services",
 		Long: `Copies Consul's external nodes once, with their services and checks, but without the credentials
 in those checks. It removes nothing. With authentication, set MUSTER_HTTP_TOKEN to NAME:PASSWORD of a
-user who may write /muster/v1/.`,
+user who may read and write /muster/v1/.`,
 		Example: "  sudo -E muster from-consul copy-external",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

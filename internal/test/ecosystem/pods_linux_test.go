@@ -104,8 +104,9 @@ func (n *kubeNode) checkHealthFollowsThePod() {
 
 	job := n.startPod("job", `muster.name: api, muster.port: "8080"`, ungatedSpec+", restartPolicy: Never", true)
 	job.awaitDNS("api.shop", true)
+	n.await("muster ctl "+listMusterKeys, "/passed/shop/api") // this record outlives the instances
 	job.patchStatus(`"containerStatuses": [{"name": "app", "state": {"terminated": {"exitCode": 0}}}]`)
-	n.await("muster ctl "+listMusterKeys+" | grep -c shop/api", "^0")
+	n.await("muster ctl "+listMusterKeys+" | grep shop/api", "^/muster/v1/passed/shop/api\n$")
 	job.setStatus("Failed", false) // as when its deadline passes before its sidecars have ended
 	n.await("muster ctl get /muster/vanished/shop/api", "crashed")
 	job.remove()

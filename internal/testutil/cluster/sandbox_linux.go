@@ -63,6 +63,10 @@ func Sandbox(t *testing.T, args ...string) bool {
 	command, env := rerun(t, binary)
 	cmd := exec.Command(command[0], append(command[1:], args...)...)
 	cmd.Env, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = env, os.Stdout, os.Stderr, program.WithParent()
+	if testing.Verbose() {
+		// With -json, go test would attribute plain output to whichever parallel test spoke last.
+		cmd.Stdout, cmd.Stderr = t.Output(), t.Output()
+	}
 	cmd.SysProcAttr.Cloneflags = syscall.CLONE_NEWNS | syscall.CLONE_NEWPID | syscall.CLONE_NEWNET
 	if os.Getuid() != 0 {
 		cmd.SysProcAttr.Cloneflags |= syscall.CLONE_NEWUSER

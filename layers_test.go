@@ -142,9 +142,11 @@ var layers = []rule{
 	{"sdk", "", "the SDK must not link the server"},
 	{"sdk/cache", "sdk", "the cache needs only the SDK"},
 	{"internal/testutil/program internal/testutil/prereq", "internal/testutil/prereq", "they only run processes"},
+	{"internal/testutil/slot", "", "it only locks files"},
 	{
 		"sdk/mustertest internal/testutil/cluster",
-		"sdk internal/testutil/cluster internal/testutil/poll internal/testutil/prereq internal/testutil/program",
+		`sdk internal/testutil/cluster internal/testutil/poll internal/testutil/prereq internal/testutil/program
+		internal/testutil/slot`,
 		"they start the real binary and link none of it",
 	},
 	{"recipes/internal/recipetest", "sdk sdk/mustertest internal/testutil/prereq", "only tests import it"},

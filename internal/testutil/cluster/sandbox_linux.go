@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // sandboxEnv holds the name of the test for which a process was started by Sandbox or
@@ -42,7 +44,26 @@ func rerun(t *testing.T, binary string) (command, env []string) {
 			command = append(command, fmt.Sprintf("-%s=%s", f.Name, f.Value))
 		}
 	})
-	return command, append(os.Environ(), sandboxEnv+"="+t.Name(), BinaryEnv+"="+binary)
+
+	dir := t.TempDir()
+	log := filepath.Join(dir, "inputs")
+	t.Cleanup(func() { repeatReads(log) })
+	env = append(os.Environ(), sandboxEnv+"="+t.Name(), BinaryEnv+"="+binary, slot.DirEnv+"="+dir)
+	return append(command, "-test.testlogfile="+log), env
+}
+
+// repeatReads consults the files and variables that a child test has recorded in its log. Go's test
+// cache sees only what the first process reads.
+func repeatReads(log string) {
+	text, _ := os.ReadFile(log) // it is missing only if the test has failed or been skipped
+	for line := range strings.SplitSeq(string(text), "\n") {
+		switch operation, name, _ := strings.Cut(line, " "); operation {
+		case "getenv":
+			os.Getenv(name)
+		case "open", "stat":
+			_, _ = os.Stat(name) // a missing file is an input too
+		}
+	}
 }
 
 // Sandbox runs the test again, with the additional flags in args, in a child process with new PID,

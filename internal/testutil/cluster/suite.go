@@ -10,10 +10,11 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // A Suite runs the tests of a package in which every test uses the real muster binary. Pass it to
-// goleak.VerifyTestMain after parsing the flags.
+// goleak.VerifyTestMain after parsing the flags. Its parallel tests must call [slot.Parallel].
 type Suite struct {
 	M      *testing.M
 	Binary *string // receives the path of the binary
@@ -49,6 +50,7 @@ func (s Suite) run() (code int, err error) {
 	}
 	program.HideProfiles()
 	program.UndoNohup()
+	slot.LiftLimit()
 	code = s.M.Run()
 	if left := children(); len(left) > 0 {
 		return 0, fmt.Errorf("the tests left processes behind: %v", left)

@@ -62,7 +62,7 @@ var trees = []rule{
 	},
 	{"examples", "sdk recipes discovery", "examples use only what users can"},
 	{"load", "dnsserver/mmsg", "load generators measure from outside"},
-	{"cmd/internal/fleet", libraries + " cmd load testutil", "the fleet benchmark is not shipped"},
+	{"cmd/musterlab", libraries + " cmd load testutil", "the laboratory is not shipped"},
 	{"cmd", libraries + " diagnosis load", "programs may use every library"},
 	{"testutil/must testutil/poll", "", "the tests of every package may import these"},
 	{"testutil", libraries, "test helpers may use every library"},
@@ -210,12 +210,8 @@ var layers = []rule{
 	},
 	{"cmd/internal/demo", "cmd/internal/console" + clientLibraries, "the demo runs members and agents as processes"},
 	{
-		"cmd/internal/bench/...", "core/pki cmd/internal/bench/... internal/load/..." + clientLibraries,
+		"cmd/internal/bench/...", "cmd/internal/bench/... internal/load/..." + clientLibraries,
 		"benchmarks measure from outside",
-	},
-	{
-		"cmd/internal/fleet", "cmd/internal/agent internal/load/... internal/testutil/..." + clientLibraries,
-		"this separate program runs the agent's own code",
 	},
 	{"cmd/internal/cli/server", `core/server core/node core/node/etcddata cmd/internal/member
 		internal/diagnosis/phrase`, "the command only configures and runs a member"},
@@ -256,6 +252,17 @@ var layers = []rule{
 		"the root command assembles the others",
 	},
 	{"cmd/muster", "cmd/internal/cli", "main only runs the root command"},
+
+	// The laboratory. No rule above lets the binary import it.
+	{
+		"cmd/musterlab/fleet",
+		"cmd/musterlab/affinity cmd/internal/agent internal/load/... internal/testutil/..." + clientLibraries,
+		"this separate program runs the agent's own code",
+	},
+	{
+		"cmd/musterlab/...", "core/pki cmd/internal/bench cmd/musterlab/affinity internal/load/..." + clientLibraries,
+		"the laboratory measures from outside",
+	},
 
 	// Test support. No rule above lets the binary import it.
 	{

@@ -5,22 +5,27 @@
 bench: ## Run the Go benchmarks
 	$(GO) test -run '^$$' -bench . -benchmem $(PKGS)
 
+LAB := $(BIN)/musterlab
+lab: build ## Build bin/musterlab, which runs the comparisons with other systems
+	$(GO) build -o $(LAB) ./cmd/musterlab
+
 PARTS ?= light,crowd,crowd-tls,three,idle,idle-three,footprint,plain,secured,million,lists,ctl
-bench-etcd: build $(ETCD) $(BIN)/etcdctl ## Compare with etcd 3.7; takes over an hour (PARTS=light,idle)
-	$(BIN)/muster bench compare --etcd $(ETCD) --etcdctl $(BIN)/etcdctl --rounds 5 --parts $(PARTS) $(ARGS)
+bench-etcd: lab $(ETCD) $(BIN)/etcdctl ## Compare with etcd 3.7; takes over an hour (PARTS=light,idle)
+	$(LAB) compare --muster $(BIN)/muster --etcd $(ETCD) --etcdctl $(BIN)/etcdctl \
+	  --rounds 5 --parts $(PARTS) $(ARGS)
 
 $(BIN)/etcdctl: internal/test/e2e/etcdctl/go.mod
 	$(GO) build -C $(<D) -o "$(abspath $@)" .
 
-bench-dns: build $(COREDNS) ## Compare DNS with CoreDNS
-	$(BIN)/muster bench compare-dns --coredns $(COREDNS) $(ARGS)
+bench-dns: lab $(COREDNS) ## Compare DNS with CoreDNS
+	$(LAB) compare-dns --muster $(BIN)/muster --coredns $(COREDNS) $(ARGS)
 
 CONSUL ?= $(or $(wildcard $(BIN)/consul/bin/consul),consul)
-bench-discovery: build ## Compare the registry with Consul, which conda-forge packages (CONSUL=path)
-	$(BIN)/muster bench compare-discovery --consul $(CONSUL) $(ARGS)
+bench-discovery: lab ## Compare the registry with Consul, which conda-forge packages (CONSUL=path)
+	$(LAB) compare-discovery --muster $(BIN)/muster --consul $(CONSUL) $(ARGS)
 
 bench-fleet: build ## Measure up to 10,000 simulated hosts (ARGS='--parts fleet --sizes 1000', or ARGS=--help)
-	$(GO) test -c -o $(BIN)/bench-fleet ./cmd/internal/fleet
+	$(GO) test -c -o $(BIN)/bench-fleet ./cmd/musterlab/fleet
 	@$(BIN)/bench-fleet --muster $(BIN)/muster --consul $(CONSUL) $(ARGS)
 
 bench-incidents: build ## Count the requests lost in incidents, beside Consul; needs root and takes hours (ONLY=app-crash SYSTEMS=muster RUNS=5 MUSTER=path SEED=n)
@@ -30,12 +35,14 @@ bench-incidents: build ## Count the requests lost in incidents, beside Consul; n
 	  -incidents='$(ONLY)' -consul=$(CONSUL) $(SYSTEMS:%=-systems=%) $(RUNS:%=-runs=%) $(CHAOS_SEED) $(ARGS)
 
 bench-recipes: PARTS = queue,shared,agent,topic,lock,replay,worker
+bench-recipes: lab
 bench-recipes: build $(ETCD) ## Measure queues, topics and locks, then run bench-jetstream; takes eleven minutes (PARTS=lock runs only that; ARGS=--help)
-	$(GO) test -c -o $(BIN)/bench-etcd-recipes ./cmd/internal/bench/etcdrecipes
-	$(BIN)/muster bench recipes --parts $(PARTS) --etcd $(ETCD) --etcd-recipes $(BIN)/bench-etcd-recipes $(ARGS)
+	$(GO) test -c -o $(BIN)/bench-etcd-recipes ./cmd/musterlab/etcdrecipes
+	$(LAB) recipes --muster $(BIN)/muster --parts $(PARTS) --etcd $(ETCD) \
+	  --etcd-recipes $(BIN)/bench-etcd-recipes $(ARGS)
 	$(if $(filter file,$(origin PARTS)),$(MAKE) bench-jetstream ARGS=)
 
-JETSTREAM := cmd/internal/bench/jetstream
+JETSTREAM := cmd/musterlab/jetstream
 bench-jetstream: $(BIN)/bench-nats ## Compare topics and queues with NATS JetStream (ARGS='--loads shared --members 3', ARGS=--help, RELEASE=1 for the last release)
 ifdef RELEASE
 	$(MAKE) $(PREVIOUS)

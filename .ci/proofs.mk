@@ -115,7 +115,7 @@ overload: light-user ## Run light-user, then offer ten times the sustainable wri
 	$(GO) test ./internal/test/e2e -run TestOverload -v -count=1 -timeout 0 -args -overload=$(call time-or,30s)
 
 recovery-under-load: build ## Check that members with little spare CPU time recover; needs root (ARGS='--phases freeze')
-	$(GO) test -c -o $(BIN)/bench-fleet ./cmd/internal/fleet
+	$(GO) test -c -o $(BIN)/bench-fleet ./cmd/musterlab/fleet
 	@$(BIN)/bench-fleet --muster $(BIN)/muster --parts recovery $(ARGS)
 
 crowd: ## Check that a member with 256 MiB survives reconnecting TLS clients; needs root (CLIENTS=3200)
@@ -175,12 +175,12 @@ consul-differential: ## Compare with Consul on random requests (TIME=5m SEED=7 A
 	.ci/install ecosystem
 	$(GO) test ./internal/test/consuldiff -v -count=1 -timeout 0 -args -seed=$(SEED) -time=$(TIME) $(ARGS)
 
-$(ETCD): cmd/internal/bench/etcdserver/go.mod cmd/internal/bench/etcdserver/main.go
+$(ETCD): cmd/musterlab/etcdserver/go.mod cmd/musterlab/etcdserver/main.go
 	cd $(<D) && $(GO) build -o "$(CURDIR)"/$@ .
 
 COREDNS := $(BIN)/bench-coredns
 
-$(COREDNS): cmd/internal/bench/corednsserver/go.mod cmd/internal/bench/corednsserver/main.go
+$(COREDNS): cmd/musterlab/corednsserver/go.mod cmd/musterlab/corednsserver/main.go
 	cd $(<D) && $(GO) build -o "$(CURDIR)"/$@ .
 
 differential: build $(ETCD) ## Compare with etcd 3.7 on random requests and snapshots (TIME=5m SEED=7 ARGS=-tree=123)
@@ -191,11 +191,12 @@ differential-record: $(ETCD) ## Record etcd's responses for the tests
 	$(GO) test ./internal/test/differential -run TestRecordWhatEtcdAnswers -v -count=1 -args \
 	  -etcd="$(CURDIR)"/$(ETCD) -record="$(CURDIR)"/internal/test/differential/testdata/etcd-3.7.3.txt
 	$(GO) test ./internal/test/differential -run TestTheGatewayAnswersAsEtcdDid -v -count=1 -args -etcd="$(CURDIR)"/$(ETCD) -rewrite
-	cd cmd/internal/bench/etcdserver && $(GO) run "$(CURDIR)"/cmd/internal/member/testdata/etcdmetrics.go > "$(CURDIR)"/cmd/internal/member/testdata/etcd-3.7.3-metrics.txt
+	cd cmd/musterlab/etcdserver && $(GO) run "$(CURDIR)"/cmd/internal/member/testdata/etcdmetrics.go \
+	  > "$(CURDIR)"/cmd/internal/member/testdata/etcd-3.7.3-metrics.txt
 
 # The latest patch release of each earlier minor version. The same main.go builds against all.
 EARLIER = 3.5.36 3.6.17
-$(BIN)/etcd-%: cmd/internal/bench/etcdserver/main.go
+$(BIN)/etcd-%: cmd/musterlab/etcdserver/main.go
 	GO=$(GO) .ci/build-version etcd $* $@
 
 differential-snapshots: build $(ETCD) $(EARLIER:%=$(BIN)/etcd-%) ## Exchange snapshots with each etcd since 3.5, and record etcd's for the tests

@@ -15,7 +15,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-const authMethod = "/etcdserverpb.Auth/"
+// AuthMethod begins the names of the gRPC methods of authentication.
+const AuthMethod = "/etcdserverpb.Auth/"
 
 // credentials holds the flags for servers that require TLS or authentication.
 type credentials struct{ ca, cert, key, user string }
@@ -41,20 +42,25 @@ func (c *credentials) access(ctx context.Context, addr string, secure bool) (a h
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	var r pb.AuthenticateResponse
-	if err := callAll(ctx, addr, a, call{authMethod + "Authenticate", &pb.AuthenticateRequest{Name: name, Password: password}, &r}); err != nil {
+	login := NewCall(AuthMethod+"Authenticate", &pb.AuthenticateRequest{Name: name, Password: password}, &r)
+	if err := CallAll(ctx, addr, a, login); err != nil {
 		return a, fmt.Errorf("--user: %w", err)
 	}
 	a.Token = r.Token
 	return a, nil
 }
 
-// A call is one unary gRPC call.
-type call struct {
+// A Call is one unary gRPC call.
+type Call struct {
 	method         string
-	request, reply proto.Message // a nil reply discards the response
+	request, reply proto.Message
 }
 
-func (c call) do(ctx context.Context, client *h2load.Client) error {
+// NewCall returns a call that decodes its response into reply, unless that is nil.
+func NewCall(method string, request, reply proto.Message) Call { return Call{method, request, reply} }
+
+// Do makes the call on the client's connection.
+func (c Call) Do(ctx context.Context, client *h2load.Client) error {
 	request, err := proto.Marshal(c.request)
 	if err != nil {
 		return err
@@ -66,15 +72,15 @@ func (c call) do(ctx context.Context, client *h2load.Client) error {
 	return proto.Unmarshal(reply, c.reply)
 }
 
-// callAll makes the calls in order on a new connection, and stops at the first error.
-func callAll(ctx context.Context, addr string, a h2load.Access, all ...call) error {
+// CallAll makes the calls in order on a new connection, and stops at the first error.
+func CallAll(ctx context.Context, addr string, a h2load.Access, all ...Call) error {
 	c, err := h2load.Dial(ctx, addr, a)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	for _, one := range all {
-		if err := one.do(ctx, c); err != nil {
+		if err := one.Do(ctx, c); err != nil {
 			return err
 		}
 	}

@@ -38,15 +38,6 @@ on it are measured too. Ctrl-C stops the run and prints the results so far.`,
 	cmd.AddCommand(putCommand(), rangeCommand(), watchCommand(), leaseCommand(), grpcCommand(), dnsCommand(),
 		queueCommand(), topicCommand(), discoveryCommand())
 
-	// These commands produce docs/design/measurements.md, and say nothing about the user's cluster.
-	for _, laboratory := range []*cobra.Command{
-		compareCommand(), compareDNSCommand(), compareDiscoveryCommand(), compareBlockingCommand(),
-		recipesCommand(), soakCommand(),
-	} {
-		laboratory.Hidden = true
-		cmd.AddCommand(laboratory)
-	}
-
 	for _, load := range cmd.Commands() {
 		if load.Flags().Lookup("total") != nil {
 			help.Group(load, "Run", "total duration rate clients conns seed server-pid write-out")
@@ -159,36 +150,36 @@ func (o *options) load(method string) h2load.Config {
 	}
 }
 
-// interruptible returns a context that is also cancelled by SIGINT and SIGTERM.
-func interruptible(cmd *cobra.Command) (context.Context, context.CancelFunc) {
+// Interruptible returns a context that is also cancelled by SIGINT and SIGTERM.
+func Interruptible(cmd *cobra.Command) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 }
 
 // measure runs a load, measures its cost and prints the result.
 func (o *options) measure(cmd *cobra.Command, name string, cfg h2load.Config) error {
-	ctx, stop := interruptible(cmd)
+	ctx, stop := Interruptible(cmd)
 	defer stop()
-	m, err := newMeter(o)
+	m, err := o.meter()
 	if err != nil {
 		return err
 	}
-	p := newProgress(cmd.ErrOrStderr(), name, o)
-	cfg.Begin, cfg.End, cfg.Progress = m.begin, m.end, p.show
+	p := NewProgress(cmd.ErrOrStderr(), name, o.total, o.duration)
+	cfg.Begin, cfg.End, cfg.Progress = m.Begin, m.End, p.Show
 	r, err := h2load.Run(ctx, cfg)
-	p.clear()
+	p.Clear()
 	if r.Begun == 0 && err != nil {
 		return err
 	}
-	return errors.Join(err, o.print(ctx, cmd, m.result(name, &r)))
+	return errors.Join(err, o.print(ctx, cmd, m.Result(name, &r)))
 }
 
 // print prints a result. It returns an error if any operation failed.
-func (o *options) print(ctx context.Context, cmd *cobra.Command, r *result) error {
+func (o *options) print(ctx context.Context, cmd *cobra.Command, r *Result) error {
 	r.Connections, r.Clients = o.conns, o.clients
 	if ctx.Err() != nil {
 		r.Interrupted = true
 	}
-	if err := r.write(cmd.OutOrStdout(), o.output); err != nil {
+	if err := r.Write(cmd.OutOrStdout(), o.output); err != nil {
 		return err
 	}
 	if r.Failed > 0 {

@@ -5,38 +5,75 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/miekg/dns"
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/load/h2load"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 )
 
-// serve starts a server from the real binary.
-func serve(t *testing.T) *serverProcess {
+// newServer returns a server from the real binary, which has not been started.
+func newServer(t *testing.T) *cluster.Server {
 	t.Helper()
 	if program == "" {
 		t.Skip("skipped with -short: needs the muster binary")
 	}
-	s, err := newServer(kindMuster, program, filepath.Join(t.TempDir(), "server"), -1)
+	return cluster.NewServer(t, program, "127.0.0.1", "m0")
+}
+
+func serve(t *testing.T) *cluster.Server {
+	t.Helper()
+	s := newServer(t)
+	s.Start(t)
+	return s
+}
+
+// serveSecurely starts a server that requires TLS and authentication. It returns the flags of an
+// ordinary user, which end with --user and its value.
+func serveSecurely(t *testing.T) (s *cluster.Server, clientFlags []string) {
+	t.Helper()
+	s, dir := newServer(t), t.TempDir()
+	ca, cert, key := filepath.Join(dir, "ca.crt"), filepath.Join(dir, "server.crt"), filepath.Join(dir, "server.key")
+	authority, err := pki.NewAuthority("bench", time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.start(t.Context()); err != nil {
+	issued, err := authority.Issue(pki.Request{CommonName: s.Name, Hosts: []string{"127.0.0.1"}, Valid: time.Hour})
+	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
-		if err := s.remove(); err != nil {
-			t.Error(err)
-		}
-	})
-	return s
+	if err := errors.Join(issued.Save(cert, key), authority.Save(ca, filepath.Join(dir, "ca.key"))); err != nil {
+		t.Fatal(err)
+	}
+	url := "https://" + s.Client
+	s.Args = []string{
+		"--listen-client-urls", url, "--advertise-client-urls", url, "--cert-file", cert, "--key-file", key,
+	}
+	s.Start(t)
+
+	everything := &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte{0}, RangeEnd: []byte{0}}
+	auth := func(method string, request proto.Message) Call { return NewCall(AuthMethod+method, request, nil) }
+	err = CallAll(t.Context(), s.Client, h2load.Access{TLS: cluster.Credentials{CA: ca}.Config(t)},
+		auth("UserAdd", &pb.AuthUserAddRequest{Name: "root", Password: "secret"}),
+		auth("UserGrantRole", &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}),
+		auth("RoleAdd", &pb.AuthRoleAddRequest{Name: "bench"}),
+		auth("RoleGrantPermission", &pb.AuthRoleGrantPermissionRequest{Name: "bench", Perm: everything}),
+		auth("UserAdd", &pb.AuthUserAddRequest{Name: "bench", Password: "secret"}),
+		auth("UserGrantRole", &pb.AuthUserGrantRoleRequest{User: "bench", Role: "bench"}),
+		auth("AuthEnable", &pb.AuthEnableRequest{}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s, []string{"--cacert", ca, "--user", "bench:secret"}
 }
 
 // bench runs a command and returns what it printed.
@@ -52,29 +89,10 @@ func bench(ctx context.Context, args ...string) (string, error) {
 }
 
 func TestLoadsUseTLSAndAuthentication(t *testing.T) {
-	if program == "" {
-		t.Skip("skipped with -short: needs the muster binary")
-	}
-	s, err := newServer(kindMuster, program, filepath.Join(t.TempDir(), "server"), -1)
-	if err == nil {
-		err = s.enableTLS()
-	}
-	if err == nil {
-		_, err = s.start(t.Context())
-	}
-	if err == nil {
-		err = s.enableAuth(t.Context())
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		if err := s.remove(); err != nil {
-			t.Error(err)
-		}
-	}()
+	s, clientFlags := serveSecurely(t)
 	for _, load := range []string{"put", "range", "lease"} {
-		args := append([]string{load, "--endpoints", s.addr, "--conns=3", "--clients=20", "--total=500"}, s.clientFlags...)
+		args := []string{load, "--endpoints", s.Client, "--conns=3", "--clients=20", "--total=500"}
+		args = append(args, clientFlags...)
 		if out, err := bench(t.Context(), args...); err != nil {
 			t.Errorf("%s: %v\n%s", load, err, out)
 		}
@@ -86,6 +104,7 @@ func TestLoadsUseTLSAndAuthentication(t *testing.T) {
 
 func TestEveryLoadRunsAgainstTheProgram(t *testing.T) {
 	s := serve(t)
+	pid := s.Process.Cmd.Process.Pid
 	small := []string{"--conns", "3", "--clients", "20"}
 	for _, c := range []struct {
 		name string
@@ -102,8 +121,9 @@ func TestEveryLoadRunsAgainstTheProgram(t *testing.T) {
 		{"lease", append(small, "--total", "400"), 400},
 		{"watch", []string{"--conns", "3", "--watchers", "40", "--watch-keys", "4", "--total", "50"}, 50 * 10},
 	} {
-		out, err := bench(t.Context(), append([]string{c.name, "--endpoints", "http://" + s.addr, "-w", "json"}, c.args...)...)
-		var r result
+		args := append([]string{c.name, "--endpoints", "http://" + s.Client, "-w", "json"}, c.args...)
+		out, err := bench(t.Context(), args...)
+		var r Result
 		if err != nil || json.Unmarshal([]byte(out), &r) != nil {
 			t.Errorf("%s %v: %v\n%s", c.name, c.args, err, out)
 			continue
@@ -111,8 +131,9 @@ func TestEveryLoadRunsAgainstTheProgram(t *testing.T) {
 		if r.Operations != c.want || r.Failed != 0 || r.PerSecond <= 0 || r.Latency.P50 <= 0 || r.Latency.Max < r.Latency.P99 {
 			t.Errorf("%s %v: got %+v, want %d operations", c.name, c.args, r, c.want)
 		}
-		if len(r.ServerPIDs) != 1 || r.ServerPIDs[0] != s.pid() || r.ServerMicros <= 0 || r.GeneratorMicros <= 0 || r.ServerResident <= 0 {
-			t.Errorf("%s %v: the server (pid %d) was not measured: %+v", c.name, c.args, s.pid(), r)
+		if len(r.ServerPIDs) != 1 || r.ServerPIDs[0] != pid ||
+			r.ServerMicros <= 0 || r.GeneratorMicros <= 0 || r.ServerResident <= 0 {
+			t.Errorf("%s %v: the server (pid %d) was not measured: %+v", c.name, c.args, pid, r)
 		}
 	}
 }
@@ -120,9 +141,9 @@ func TestEveryLoadRunsAgainstTheProgram(t *testing.T) {
 func TestTheGeneratorIsClearlyCheaperThanTheServer(t *testing.T) {
 	s := serve(t)
 	for _, load := range []string{"put", "range"} {
-		var r result
+		var r Result
 		for try := range 5 { // other load on the machine can distort one attempt
-			out, err := bench(t.Context(), load, "--endpoints", s.addr, "--total", "20000", "-w", "json")
+			out, err := bench(t.Context(), load, "--endpoints", s.Client, "--total", "20000", "-w", "json")
 			if err != nil || json.Unmarshal([]byte(out), &r) != nil {
 				t.Fatalf("%s: %v\n%s", load, err, out)
 			}
@@ -156,8 +177,8 @@ func dnsReady(t *testing.T, server string) {
 
 func TestDNSIsMeasured(t *testing.T) {
 	s := serve(t)
-	dnsReady(t, s.dns)
-	out, err := bench(t.Context(), "dns", "muster.internal", "--type", "SOA,NS", "--server", s.dns, "--total", "500")
+	dnsReady(t, s.DNS)
+	out, err := bench(t.Context(), "dns", "muster.internal", "--type", "SOA,NS", "--server", s.DNS, "--total", "500")
 	if err != nil || !strings.Contains(out, "500 in ") || !strings.Contains(out, "server CPU:") {
 		t.Errorf("%v\n%s", err, out)
 	}
@@ -165,8 +186,9 @@ func TestDNSIsMeasured(t *testing.T) {
 
 func TestTheRegistryIsMeasured(t *testing.T) {
 	s := serve(t)
-	dnsReady(t, s.dns)
-	out, err := bench(t.Context(), "discovery", "--endpoints", s.addr, "--server", s.dns, "--instances", "500", "--watchers", "100", "--updates", "3", "--total", "20")
+	dnsReady(t, s.DNS)
+	out, err := bench(t.Context(), "discovery", "--endpoints", s.Client, "--server", s.DNS,
+		"--instances", "500", "--watchers", "100", "--updates", "3", "--total", "20")
 	if err != nil || !strings.Contains(out, "20 in ") || !strings.Contains(out, "300 in ") {
 		t.Errorf("%v\n%s", err, out)
 	}
@@ -175,7 +197,7 @@ func TestTheRegistryIsMeasured(t *testing.T) {
 func TestCancelPrintsPartialResults(t *testing.T) {
 	s := serve(t)
 	ctx, cancel := context.WithCancel(t.Context())
-	c, err := sdk.Open(ctx, sdk.Config{Endpoints: []string{s.addr}})
+	c, err := sdk.Open(ctx, sdk.Config{Endpoints: []string{s.Client}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -187,7 +209,7 @@ func TestCancelPrintsPartialResults(t *testing.T) {
 			}
 		}
 	}()
-	out, err := bench(ctx, "put", "--endpoints", s.addr, "--total", "100000000", "--conns", "2", "--clients", "4")
+	out, err := bench(ctx, "put", "--endpoints", s.Client, "--total", "100000000", "--conns", "2", "--clients", "4")
 	if err != nil || !strings.Contains(out, "interrupted:") || !strings.Contains(out, "throughput:") {
 		t.Errorf("%v\n%s", err, out)
 	}
@@ -196,7 +218,8 @@ func TestCancelPrintsPartialResults(t *testing.T) {
 func TestFailedOperationsReturnServerError(t *testing.T) {
 	s := serve(t)
 	const tooLarge = "4000000"
-	out, err := bench(t.Context(), "put", "--endpoints", s.addr, "--conns", "1", "--clients", "2", "--total", "3", "--val-size", tooLarge)
+	out, err := bench(t.Context(), "put", "--endpoints", s.Client, "--conns", "1", "--clients", "2",
+		"--total", "3", "--val-size", tooLarge)
 	if err == nil || !strings.Contains(err.Error(), "3 operations failed; most frequent error: ") || !strings.Contains(out, "0 in ") {
 		t.Errorf("%v\n%s", err, out)
 	}
@@ -223,16 +246,6 @@ func TestInvalidFlagsAreUsageErrors(t *testing.T) {
 		{"dns", "a.example", "--server", "127.0.0.1"},
 		{"grpc", "nonesuch"},
 		{"grpc", "idle"},
-		{"compare"},
-		{"compare", "--etcd", "/nonesuch"},
-		{"compare", "--etcd", "/bin/sh", "--rounds", "0"},
-		{"compare", "--etcd", "/bin/sh", "-w", "fields"},
-		{"compare", "--etcd", "/bin/sh", "--parts", "ctl", "--etcdctl", "/nonesuch"},
-		{"compare-dns"},
-		{"compare-dns", "--coredns", "/bin/sh", "--rounds", "0"},
-		{"compare-discovery"},
-		{"compare-discovery", "--consul", "/bin/sh", "--watchers", "0"},
-		{"soak-memory", "--long-lived", "101"},
 	} {
 		_, err := bench(t.Context(), args...)
 		var coded interface{ ExitCode() int }
@@ -248,72 +261,5 @@ func TestErrorNamesUnreachableServer(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "127.0.0.1:1") {
 			t.Errorf("%s: %v", load, err)
 		}
-	}
-}
-
-// TestComparisonOfTheProgramWithItself uses the muster binary in place of etcd. The binary emulates
-// etcd when it is run under the name "etcd".
-func TestComparisonOfTheProgramWithItself(t *testing.T) {
-	if program == "" {
-		t.Skip("skipped with -short: needs the muster binary")
-	}
-	dir := t.TempDir()
-	etcd, etcdctl := filepath.Join(dir, "etcd"), filepath.Join(t.TempDir(), "etcdctl")
-	if err := errors.Join(os.Symlink(program, etcd), os.Symlink(program, etcdctl)); err != nil {
-		t.Fatal(err)
-	}
-	var out, log bytes.Buffer
-	c := comparison{
-		binaries: map[string]string{kindEtcd: etcd, kindMuster: program}, generator: program, rounds: 1, dir: dir, output: "markdown",
-		size:  sizes{keys: 200, puts: 2000, reads: 2000, keepAlives: 1000, watchPuts: 5, million: 1000, objects: 1000, clients: 10, perLoad: 20 * time.Millisecond, idle: 20 * time.Millisecond},
-		parts: []string{partPlain, partSecured, partMillion, partLists, "light", "crowd", partThree, "idle", "footprint"}, cores: pin(), log: &log, results: measurements{},
-	}
-	c.parts, c.etcdctl, c.size.commands = append(c.parts, partCtl), etcdctl, 1
-	cmd := compareCommand()
-	cmd.SetOut(&out)
-	cmd.SetContext(t.Context())
-	if err := c.run(cmd); err != nil {
-		t.Fatalf("%v\n%s\n%s", err, out.String(), log.String())
-	}
-	for _, want := range []string{
-		"| put | server CPU a put, µs |", "| linearizable range | server CPU a read, µs |", "| lease keep-alive |", "| watch, 1000 watchers of a key |",
-		"| put over TLS, as a user | server CPU a put, µs |", "| ctl get | client CPU a command, ms |",
-		"| put, one client | wake-ups", "| 500 watches", "a new stream each time | p99", "| three members: put", "| an idle member | server CPU", "after a restart, MiB",
-		"resident memory, MiB", "restart after SIGKILL, ms", "restart after SIGTERM, ms", "server CPU of a list streamed, ms", "range limit=100, median, ms", "≤ 0.55", "generator / etcd",
-	} {
-		if !strings.Contains(out.String(), want) {
-			t.Errorf("%q is missing in\n%s", want, out.String())
-		}
-	}
-	if left, err := os.ReadDir(dir); err != nil || len(left) != 1 {
-		t.Errorf("directories were left behind: %v, %v", left, err)
-	}
-}
-
-func TestTheComparisonWithConsulHasAllItsFigures(t *testing.T) {
-	if program == "" {
-		t.Skip("skipped with -short: needs the muster binary")
-	}
-	consul := prereq.Installed(t, "consul/bin/consul")
-	// Use the real binary, because the command executes itself to send queries.
-	out, err := exec.CommandContext(t.Context(), program, "bench", "compare-discovery", "--consul", consul, "--rounds=1", "--instances=50", "--registrations=3",
-		"--questions=500", "--watchers=10", "--changes=2", "-w=markdown").CombinedOutput()
-	if err != nil || bytes.Count(out, []byte("\n| ")) != 7 || bytes.Contains(out, []byte("NaN")) {
-		t.Errorf("%v\n%s", err, out)
-	}
-}
-
-func TestSoakReportsMemoryAndSyncs(t *testing.T) {
-	if program == "" {
-		t.Skip("skipped with -short: needs the muster binary")
-	}
-	out, err := bench(t.Context(), "soak-memory", "--muster", program, "--dir", t.TempDir(), "--duration", "1300ms", "--conns", "4", "--clients", "40",
-		"--key-space-size", "100", "--keep-revisions", "10", "-w", "json")
-	var r soakReport
-	if err != nil || json.Unmarshal([]byte(out), &r) != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	if !r.MemoryOK || r.Live <= 0 || r.Peak < r.Resident || r.Keys < 101 || r.Otherwise.Count == 0 || r.Load.Operations == 0 {
-		t.Errorf("report %+v", r)
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/miekg/dns"
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/load/scrape"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
@@ -60,7 +60,7 @@ including the stored record and the catalog; it requires a member with --enable-
 }
 
 func (l *registryLoad) run(cmd *cobra.Command) (err error) {
-	ctx, stop := interruptible(cmd)
+	ctx, stop := Interruptible(cmd)
 	defer stop()
 	closeAll, err := l.open(ctx)
 	if err != nil {
@@ -97,21 +97,17 @@ func (l *registryLoad) run(cmd *cobra.Command) (err error) {
 // heap returns the first member's heap size after a garbage collection, or 0 if it is unavailable.
 func (l *registryLoad) heap(ctx context.Context) float64 {
 	const name = "go_memstats_heap_alloc_bytes"
-	s := newScraper(l.o.addrs[0])
-	defer s.close()
-	q, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+l.o.addrs[0]+"/debug/pprof/heap?gc=1", nil)
+	s := scrape.New(l.o.addrs[0])
+	defer s.Close()
+	profile, err := s.Get(ctx, "/debug/pprof/heap?gc=1")
 	if err != nil {
 		return 0
 	}
-	r, err := s.client.Do(q)
-	if err != nil {
+	defer profile.Close()
+	if _, err := io.Copy(io.Discard, profile); err != nil {
 		return 0
 	}
-	defer r.Body.Close()
-	if _, err := io.Copy(io.Discard, r.Body); err != nil || r.StatusCode != http.StatusOK {
-		return 0
-	}
-	m, err := s.read(ctx, name)
+	m, err := s.Read(ctx, name)
 	if err != nil {
 		return 0
 	}
@@ -144,7 +140,7 @@ func (l *registryLoad) fill(ctx context.Context, reg *registry.Registry, lease i
 }
 
 // measureDNS registers instances of new services, and queries DNS until each instance appears.
-func (l *registryLoad) measureDNS(ctx context.Context, reg *registry.Registry, lease int64) (*result, error) {
+func (l *registryLoad) measureDNS(ctx context.Context, reg *registry.Registry, lease int64) (*Result, error) {
 	client := dns.Client{Timeout: time.Second}
 	conn, err := client.DialContext(ctx, l.server)
 	if err != nil {
@@ -179,7 +175,7 @@ func (l *registryLoad) measureDNS(ctx context.Context, reg *registry.Registry, l
 // received the previous one.
 func (l *registryLoad) measureWatchers(
 	ctx context.Context, reg *registry.Registry, store *registry.Noted, lease int64,
-) (*result, error) {
+) (*Result, error) {
 	l.o.total = l.updateCount * l.watchers
 	prefix := registry.Ref{NS: "bench", Svc: "watched"}.InstanceKey()
 	var began, notified atomic.Int64

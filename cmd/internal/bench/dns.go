@@ -73,15 +73,15 @@ func resolveServer(cmd *cobra.Command, server string) (string, error) {
 // measureDNS runs a DNS load and prints the result. A query counts as failed if it is lost, or if
 // its response code is neither NOERROR nor NXDOMAIN.
 func (o *options) measureDNS(cmd *cobra.Command, cfg dnsload.Config) error {
-	ctx, stop := interruptible(cmd)
+	ctx, stop := Interruptible(cmd)
 	defer stop()
-	m, err := newMeter(o)
+	m, err := o.meter()
 	if err != nil {
 		return err
 	}
-	m.begin()
+	m.Begin()
 	d, err := dnsload.Run(ctx, cfg)
-	m.end()
+	m.End()
 	if d.Received == 0 && err != nil {
 		return err
 	}
@@ -95,5 +95,5 @@ func (o *options) measureDNS(cmd *cobra.Command, cfg dnsload.Config) error {
 	if d.Lost > 0 {
 		r.Errors["lost"] = d.Lost
 	}
-	return errors.Join(err, o.print(ctx, cmd, m.result("dns", r)))
+	return errors.Join(err, o.print(ctx, cmd, m.Result("dns", r)))
 }

@@ -52,24 +52,25 @@ func (l *grpcLoads) run(cmd *cobra.Command, name string) error {
 	if err := errors.Join(l.resolve(cmd), l.validate()); err != nil {
 		return err
 	}
-	ctx, stop := interruptible(cmd)
+	ctx, stop := Interruptible(cmd)
 	defer stop()
-	m, err := newMeter(&l.options)
+	m, err := l.meter()
 	if err != nil {
 		return err
 	}
 	var added int64
-	cfg, p, unconnected := l.load(""), newProgress(cmd.ErrOrStderr(), name, &l.options), m.memory().Resident
-	cfg.Begin, cfg.Progress, cfg.End = m.begin, p.show, func() {
-		m.end()
+	p := NewProgress(cmd.ErrOrStderr(), name, l.total, l.duration)
+	cfg, unconnected := l.load(""), m.memory().Resident
+	cfg.Begin, cfg.Progress, cfg.End = m.Begin, p.Show, func() {
+		m.End()
 		added = m.memory().Resident - unconnected
 	}
 	report, err := grpcload.Run(ctx, cfg, l.period, client)
-	p.clear()
+	p.Clear()
 	if err != nil {
 		return err
 	}
-	res := m.result(name, &report)
+	res := m.Result(name, &report)
 	if client == nil {
 		res.ServerAdded = added
 	}
@@ -77,9 +78,10 @@ func (l *grpcLoads) run(cmd *cobra.Command, name string) error {
 }
 
 func (l *grpcLoads) put(ctx context.Context, conn *grpc.ClientConn, i int) (func() error, error) {
-	request, choose := &pb.PutRequest{Key: make([]byte, l.size), Value: randomValue(l.valueSize, l.seed)}, l.chooser(l.seed, i)
+	request := &pb.PutRequest{Key: make([]byte, l.size), Value: RandomValue(l.valueSize, l.seed)}
+	choose := l.chooser(l.seed, i)
 	return func() error {
-		l.set(request.Key, choose())
+		SetKey(request.Key, choose())
 		_, err := pb.NewKVClient(conn).Put(ctx, request)
 		return err
 	}, nil
@@ -88,7 +90,7 @@ func (l *grpcLoads) put(ctx context.Context, conn *grpc.ClientConn, i int) (func
 func (l *grpcLoads) read(ctx context.Context, conn *grpc.ClientConn, i int) (func() error, error) {
 	request, choose := &pb.RangeRequest{Key: make([]byte, l.size)}, l.chooser(l.seed, i)
 	return func() error {
-		l.set(request.Key, choose())
+		SetKey(request.Key, choose())
 		_, err := pb.NewKVClient(conn).Range(ctx, request)
 		return err
 	}, nil
@@ -132,8 +134,8 @@ func renewOn(stream pb.Lease_LeaseKeepAliveClient, id int64) error {
 }
 
 func (l *grpcLoads) watch(ctx context.Context, conn *grpc.ClientConn, i int) (func() error, error) {
-	request := &pb.PutRequest{Key: make([]byte, l.size), Value: randomValue(l.valueSize, l.seed)}
-	l.set(request.Key, i)
+	request := &pb.PutRequest{Key: make([]byte, l.size), Value: RandomValue(l.valueSize, l.seed)}
+	SetKey(request.Key, i)
 	stream, err := pb.NewWatchClient(conn).Watch(ctx)
 	if err != nil {
 		return nil, err

@@ -43,8 +43,8 @@ func (k *keyspace) validate() error {
 // maxKey limits the key size, in bytes. The limit is far above any practical size.
 const maxKey = 64 << 10
 
-// set writes n into key as zero-padded decimal digits.
-func (k *keyspace) set(key []byte, n int) {
+// SetKey writes n into key as zero-padded decimal digits.
+func SetKey(key []byte, n int) {
 	for i := len(key) - 1; i >= 0; i-- {
 		key[i] = byte('0' + n%10)
 		n /= 10
@@ -66,14 +66,14 @@ const (
 	fieldPutValue = 2
 )
 
-// putRequest returns an encoded PutRequest with an all-zero key, and the offset of the key.
-func putRequest(keySize int, value []byte) (message []byte, keyAt int) {
+// PutRequest returns an encoded PutRequest with an all-zero key, and the offset of the key.
+func PutRequest(keySize int, value []byte) (message []byte, keyAt int) {
 	message = pbwire.AppendBytes(nil, fieldKey, []byte(strings.Repeat("0", keySize)))
 	return pbwire.AppendBytes(message, fieldPutValue, value), len(message) - keySize
 }
 
-// randomValue returns a random printable value of the given size in bytes.
-func randomValue(size int, seed uint64) []byte {
+// RandomValue returns a random printable value of the given size in bytes.
+func RandomValue(size int, seed uint64) []byte {
 	rng := rand.New(rand.NewPCG(seed, 1<<63))
 	b := make([]byte, size)
 	for i := range b {

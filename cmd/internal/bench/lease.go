@@ -46,7 +46,7 @@ func leaseCommand() *cobra.Command {
 func (o *options) keepAlive(cmd *cobra.Command, ttl int64) (err error) {
 	// Start the lease IDs at a random number to avoid collisions with existing leases.
 	base := rand.Int64N(1<<62) + 1
-	ctx, stop := interruptible(cmd)
+	ctx, stop := Interruptible(cmd)
 	defer stop()
 	if err := o.eachLease(ctx, grantMethod, func(dst []byte, i int64) []byte {
 		return pbwire.AppendInt(pbwire.AppendInt(dst, 1, ttl), 2, base+i)

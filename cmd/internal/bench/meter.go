@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/internal/load/process"
 )
 
-// A meter measures the CPU time and memory of the servers, and the CPU time of this process.
-type meter struct {
+// A Meter measures the CPU time and memory of the servers, and the CPU time of this process.
+type Meter struct {
 	pids        []int // empty if the servers are not local
 	start, stop reading
 	resident    int64 // resident memory at the start
@@ -30,17 +30,23 @@ type reading struct {
 	woken        int64
 }
 
-// newMeter finds the servers' processes. If a server is remote, only the generator is measured.
-func newMeter(o *options) (*meter, error) {
-	m := &meter{pids: o.serverPIDs}
-	if len(m.pids) > 0 {
-		for _, pid := range m.pids {
-			if _, err := process.CPU(pid); err != nil {
-				return nil, fmt.Errorf("--server-pid: %w", err)
-			}
+// NewMeter returns a meter for the servers with the given process IDs.
+func NewMeter(pids ...int) (*Meter, error) {
+	for _, pid := range pids {
+		if _, err := process.CPU(pid); err != nil {
+			return nil, fmt.Errorf("--server-pid: %w", err)
 		}
-		return m, nil
 	}
+	return &Meter{pids: pids}, nil
+}
+
+// meter finds the servers' processes. If a server is remote, only the generator is measured.
+func (o *options) meter() (*Meter, error) {
+	if len(o.serverPIDs) > 0 {
+		return NewMeter(o.serverPIDs...)
+	}
+
+	m := &Meter{}
 	for _, addr := range o.addrs {
 		host, service, err := net.SplitHostPort(addr)
 		if err != nil {
@@ -48,13 +54,13 @@ func newMeter(o *options) (*meter, error) {
 		}
 		port, err := strconv.Atoi(service)
 		if err != nil || !isLocal(host) {
-			return &meter{}, nil
+			return &Meter{}, nil
 		}
 		pid, err := process.Listener(port)
 		if err != nil {
 			// Either another user owns the process, or nothing listens and the dial will fail
 			// later.
-			return &meter{}, nil
+			return &Meter{}, nil
 		}
 		if !slices.Contains(m.pids, pid) {
 			m.pids = append(m.pids, pid)
@@ -79,7 +85,7 @@ func isLocal(host string) bool {
 	})
 }
 
-func (m *meter) read() (r reading) {
+func (m *Meter) read() (r reading) {
 	for _, pid := range m.pids {
 		cpu, cpuErr := process.CPU(pid)
 		user, kernel, ticksErr := process.Ticks(pid)
@@ -93,7 +99,8 @@ func (m *meter) read() (r reading) {
 	return r
 }
 
-func (m *meter) begin() {
+// Begin starts the measurement.
+func (m *Meter) Begin() {
 	for _, pid := range m.pids {
 		_ = process.ResetPeak(pid) // on failure, the peak covers the whole process lifetime
 	}
@@ -101,10 +108,11 @@ func (m *meter) begin() {
 	m.start = m.read()
 }
 
-func (m *meter) end() { m.stop = m.read() }
+// End ends the measurement.
+func (m *Meter) End() { m.stop = m.read() }
 
 // memory returns the total memory of the servers.
-func (m *meter) memory() (total process.Memory) {
+func (m *Meter) memory() (total process.Memory) {
 	for _, pid := range m.pids {
 		one, err := process.MemoryOf(pid)
 		if err != nil {
@@ -116,9 +124,9 @@ func (m *meter) memory() (total process.Memory) {
 	return total
 }
 
-// result combines a load's report with the measured costs.
-func (m *meter) result(name string, r *h2load.Report) *result {
-	res := &result{
+// Result combines a load's report with the measured costs.
+func (m *Meter) Result(name string, r *h2load.Report) *Result {
+	res := &Result{
 		Load: name, Operations: r.Done, Failed: r.Failed(), Errors: r.Errors, FirstError: r.FirstError(),
 		Seconds: r.Elapsed.Seconds(), PerSecond: r.PerSecond(), ReplyBytes: r.Bytes,
 	}
@@ -128,7 +136,7 @@ func (m *meter) result(name string, r *h2load.Report) *result {
 }
 
 // costs adds the per-operation costs of the servers and the generator to res.
-func (m *meter) costs(res *result) {
+func (m *Meter) costs(res *Result) {
 	res.GeneratorMicros = perOperation(m.stop.self-m.start.self, res.Operations)
 	if len(m.pids) == 0 {
 		return
@@ -149,35 +157,39 @@ func perOperation(d time.Duration, n uint64) float64 {
 	return float64(d) / float64(time.Microsecond) / float64(max(n, 1))
 }
 
-// progress maintains a status line on a terminal.
-type progress struct {
+// Progress maintains a status line on a terminal.
+type Progress struct {
 	w     io.Writer // nil if the output is not a terminal
 	name  string
-	o     *options
+	goal  string // the total, or else the duration
 	start time.Time
 }
 
-func newProgress(w io.Writer, name string, o *options) *progress {
-	p := &progress{name: name, o: o, start: time.Now()}
+// NewProgress returns the status line of a load of total operations. If total is 0, the load lasts
+// for the duration d.
+func NewProgress(w io.Writer, name string, total int, d time.Duration) *Progress {
+	p := &Progress{name: name, goal: d.String(), start: time.Now()}
+	if total > 0 {
+		p.goal = strconv.Itoa(total)
+	}
 	if terminal.Is(w) {
 		p.w = w
 	}
 	return p
 }
 
-func (p *progress) show(done int64) {
+// Show updates the line with the number of operations that are done.
+func (p *Progress) Show(done int64) {
 	if p.w == nil {
 		return
 	}
 	took := time.Since(p.start)
-	of := p.o.duration.String()
-	if p.o.total > 0 {
-		of = strconv.Itoa(p.o.total)
-	}
-	fmt.Fprintf(p.w, "\r%s: %d of %s, %v, %.0f/s \x1b[K", p.name, done, of, took.Round(time.Second), float64(done)/took.Seconds())
+	fmt.Fprintf(p.w, "\r%s: %d of %s, %v, %.0f/s \x1b[K",
+		p.name, done, p.goal, took.Round(time.Second), float64(done)/took.Seconds())
 }
 
-func (p *progress) clear() {
+// Clear erases the line.
+func (p *Progress) Clear() {
 	if p.w != nil {
 		fmt.Fprint(p.w, "\r\x1b[K")
 	}

@@ -2,7 +2,8 @@ package bench
 
 import "github.com/spf13/cobra"
 
-const putMethod = "/etcdserverpb.KV/Put"
+// PutMethod is the gRPC method of a put.
+const PutMethod = "/etcdserverpb.KV/Put"
 
 // puts describes the keys and values that a load writes.
 type puts struct {
@@ -10,22 +11,25 @@ type puts struct {
 	valueSize int
 }
 
-func (p *puts) validate() error {
-	if p.valueSize < 0 || p.valueSize > 1<<30 {
-		return usagef("--val-size %d: use 0 or more", p.valueSize)
+func (p *puts) validate() error { return ValidatePuts(p.size, p.keys, p.valueSize) }
+
+// ValidatePuts returns a usage error unless --key-size, --key-space-size and --val-size are valid.
+func ValidatePuts(keySize, keys, valueSize int) error {
+	if valueSize < 0 || valueSize > 1<<30 {
+		return usagef("--val-size %d: use 0 or more", valueSize)
 	}
-	return p.keyspace.validate()
+	return (&keyspace{size: keySize, keys: keys}).validate()
 }
 
 // requests returns an h2load.Config.Next function that generates puts.
 func (p *puts) requests(seed uint64) func(conn int) func(client int, dst []byte) []byte {
-	message, keyAt := putRequest(p.size, randomValue(p.valueSize, seed))
+	message, keyAt := PutRequest(p.size, RandomValue(p.valueSize, seed))
 	return func(conn int) func(int, []byte) []byte {
 		choose := p.chooser(seed, conn)
 		return func(_ int, dst []byte) []byte {
 			at := len(dst) + keyAt
 			dst = append(dst, message...)
-			p.set(dst[at:at+p.size], choose())
+			SetKey(dst[at:at+p.size], choose())
 			return dst
 		}
 	}
@@ -44,7 +48,7 @@ func putCommand() *cobra.Command {
 			if err := p.validate(); err != nil {
 				return err
 			}
-			cfg := o.load(putMethod)
+			cfg := o.load(PutMethod)
 			cfg.Next = p.requests(o.seed)
 			return o.measure(cmd, "put", cfg)
 		},

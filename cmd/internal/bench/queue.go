@@ -55,7 +55,7 @@ runs with etcd's client and queue recipe on the same servers; 'make bench-recipe
 }
 
 func (q *queueLoad) run(cmd *cobra.Command) error {
-	ctx, stop := interruptible(cmd)
+	ctx, stop := Interruptible(cmd)
 	defer stop()
 	ours, err := q.measureQueue(ctx)
 	if err != nil {
@@ -73,7 +73,7 @@ func (q *queueLoad) run(cmd *cobra.Command) error {
 	return q.compare(ctx, cmd, ours, theirs)
 }
 
-func (q *queueLoad) measureQueue(ctx context.Context) (*result, error) {
+func (q *queueLoad) measureQueue(ctx context.Context) (*Result, error) {
 	closeAll, err := q.open(ctx)
 	if err != nil {
 		return nil, err
@@ -117,7 +117,7 @@ func (q *queueLoad) measureQueue(ctx context.Context) (*result, error) {
 			wg.Go(func() { q.consume(ctx, c) })
 		}
 		var put atomic.Int64
-		value := randomValue(q.valueSize, q.o.seed)
+		value := RandomValue(q.valueSize, q.o.seed)
 		for i := range q.producers {
 			to := queue.New(q.client(i), name)
 			wg.Go(func() {

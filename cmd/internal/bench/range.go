@@ -9,8 +9,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
+// The gRPC methods that read keys.
 const (
-	rangeMethod  = "/etcdserverpb.KV/Range"
+	RangeMethod  = "/etcdserverpb.KV/Range"
 	streamMethod = "/etcdserverpb.KV/RangeStream"
 )
 
@@ -88,7 +89,7 @@ func (r *ranges) requests(seed uint64) (func(conn int) func(client int, dst []by
 				// is a multiple of the limit.
 				n = n * int(r.limit) % r.keys
 			}
-			r.set(dst[at:at+r.size], n)
+			SetKey(dst[at:at+r.size], n)
 			return dst
 		}
 	}, nil
@@ -111,7 +112,7 @@ func rangeCommand() *cobra.Command {
 			if err := r.resolve(args); err != nil {
 				return err
 			}
-			cfg := o.load(rangeMethod)
+			cfg := o.load(RangeMethod)
 			if stream {
 				cfg.Method = streamMethod
 			}

@@ -34,21 +34,27 @@ type recipeLoad struct {
 
 // open creates one SDK client per connection.
 func (l *recipeLoad) open(ctx context.Context) (closeAll func(), err error) {
-	l.clients = nil
+	l.clients, closeAll, err = OpenClients(ctx, l.o.conns, l.o.addrs...)
+	return closeAll, err
+}
+
+// OpenClients opens n SDK clients, each of which connects to one of addrs, in turn.
+func OpenClients(ctx context.Context, n int, addrs ...string) (_ []*sdk.Client, closeAll func(), err error) {
+	var clients []*sdk.Client
 	closeAll = func() {
-		for _, c := range l.clients {
+		for _, c := range clients {
 			c.Close()
 		}
 	}
-	for i := range l.o.conns {
-		c, err := sdk.Open(ctx, sdk.Config{Endpoints: []string{l.o.addrs[i%len(l.o.addrs)]}, DialTimeout: 5 * time.Second})
+	for i := range n {
+		c, err := sdk.Open(ctx, sdk.Config{Endpoints: []string{addrs[i%len(addrs)]}, DialTimeout: 5 * time.Second})
 		if err != nil {
 			closeAll()
-			return nil, err
+			return nil, nil, err
 		}
-		l.clients = append(l.clients, c)
+		clients = append(clients, c)
 	}
-	return closeAll, nil
+	return clients, closeAll, nil
 }
 
 func (l *recipeLoad) client(i int) *sdk.Client { return l.clients[i%len(l.clients)] }
@@ -86,8 +92,10 @@ func (l *recipeLoad) fail(ctx context.Context, err error) {
 
 // measure calls the prepare function and then the work function. It returns the statistics of the
 // operations recorded during that time. The work function must return when its context is done.
-func (l *recipeLoad) measure(ctx context.Context, name string, prepare func(context.Context) error, work func(context.Context)) (*result, error) {
-	m, err := newMeter(&l.o)
+func (l *recipeLoad) measure(
+	ctx context.Context, name string, prepare func(context.Context) error, work func(context.Context),
+) (*Result, error) {
+	m, err := l.o.meter()
 	if err != nil {
 		return nil, err
 	}
@@ -100,31 +108,31 @@ func (l *recipeLoad) measure(ctx context.Context, name string, prepare func(cont
 	if l.o.duration > 0 {
 		defer time.AfterFunc(l.o.duration, l.end).Stop()
 	}
-	m.begin()
+	m.Begin()
 	began := time.Now()
 	work(ctx)
 	elapsed := time.Since(began)
-	m.end()
+	m.End()
 	r := &h2load.Report{Done: uint64(l.done), Errors: l.errors, Elapsed: elapsed, Latency: l.latency} //nolint:gosec // a count
-	return m.result(name, r), nil
+	return m.Result(name, r), nil
 }
 
 // measureProgram runs another program's load against the same servers. The program must print its
 // result as JSON.
-func (l *recipeLoad) measureProgram(ctx context.Context, name, program string, args ...string) (*result, error) {
-	m, err := newMeter(&l.o)
+func (l *recipeLoad) measureProgram(ctx context.Context, name, program string, args ...string) (*Result, error) {
+	m, err := l.o.meter()
 	if err != nil {
 		return nil, err
 	}
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Stderr = os.Stderr
-	m.begin()
+	m.Begin()
 	out, err := cmd.Output()
-	m.end()
+	m.End()
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", program, err)
 	}
-	r := &result{}
+	r := &Result{}
 	if err := json.Unmarshal(out, r); err != nil {
 		return nil, fmt.Errorf("%s printed %q: %w", program, out, err)
 	}
@@ -135,7 +143,7 @@ func (l *recipeLoad) measureProgram(ctx context.Context, name, program string, a
 }
 
 // compare prints two results and their ratios.
-func (l *recipeLoad) compare(ctx context.Context, cmd *cobra.Command, ours, theirs *result) error {
+func (l *recipeLoad) compare(ctx context.Context, cmd *cobra.Command, ours, theirs *Result) error {
 	err := errors.Join(l.o.print(ctx, cmd, ours), l.o.print(ctx, cmd, theirs))
 	if err == nil && l.o.output == "simple" && theirs.PerSecond > 0 && theirs.ServerMicros > 0 {
 		_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s has %.2f × the rate of %s, and uses %.2f × the server CPU per operation\n",

@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/load/histogram"
 )
 
-// A result is the report of one benchmark run. With -w json, the command prints it as JSON.
-type result struct {
+// A Result is the report of one benchmark run. With -w json, the command prints it as JSON.
+type Result struct {
 	Load        string            `json:"load"`
 	Connections int               `json:"connections"`
 	Clients     int               `json:"clients,omitempty"`
@@ -50,26 +50,28 @@ type latency struct {
 	Max  float64 `json:"max"`
 }
 
-func millis(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
+// Millis returns d in milliseconds.
+func Millis(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
 func (l *latency) from(h *histogram.Histogram) {
 	*l = latency{
-		Mean: millis(h.Mean()), P50: millis(h.Quantile(0.5)), P90: millis(h.Quantile(0.9)),
-		P99: millis(h.Quantile(0.99)), P999: millis(h.Quantile(0.999)), Max: millis(h.Max()),
+		Mean: Millis(h.Mean()), P50: Millis(h.Quantile(0.5)), P90: Millis(h.Quantile(0.9)),
+		P99: Millis(h.Quantile(0.99)), P999: Millis(h.Quantile(0.999)), Max: Millis(h.Max()),
 	}
 }
 
-// cheapEnough limits the load generator's CPU time, as a fraction of the server's CPU time. Above
+// CheapEnough limits the load generator's CPU time, as a fraction of the server's CPU time. Above
 // this limit, the generator may be the bottleneck.
-const cheapEnough = 0.5
+const CheapEnough = 0.5
 
 // generatorTooCostly reports whether the load generator uses so much CPU that it may be the
 // bottleneck.
-func (r *result) generatorTooCostly() bool {
-	return r.ServerMicros > 0 && r.GeneratorMicros > cheapEnough*r.ServerMicros
+func (r *Result) generatorTooCostly() bool {
+	return r.ServerMicros > 0 && r.GeneratorMicros > CheapEnough*r.ServerMicros
 }
 
-func (r *result) write(w io.Writer, format string) error {
+// Write prints the result in the format "simple" or "json".
+func (r *Result) Write(w io.Writer, format string) error {
 	if format == "json" {
 		return json.NewEncoder(w).Encode(r)
 	}
@@ -103,14 +105,15 @@ func (r *result) write(w io.Writer, format string) error {
 	default:
 		line("server CPU", "%.2f µs per operation, %.0f %% of it in the kernel (pid %s)", r.ServerMicros, 100*r.KernelShare, strings.Trim(fmt.Sprint(r.ServerPIDs), "[]"))
 		line("server wake-ups", "%.2f an operation", r.ServerWakeUps)
-		line("server memory", "%.1f MiB resident, %.1f MiB at peak, %.1f MiB more than before the run", mebi(r.ServerResident), mebi(r.ServerPeak), mebi(r.ServerAdded))
+		line("server memory", "%.1f MiB resident, %.1f MiB at peak, %.1f MiB more than before the run",
+			Mebi(r.ServerResident), Mebi(r.ServerPeak), Mebi(r.ServerAdded))
 	}
 	line("generator CPU", "%.2f µs an operation%s", r.GeneratorMicros, r.generatorShare())
 	_, err := io.WriteString(w, b.String())
 	return err
 }
 
-func (r *result) generatorShare() string {
+func (r *Result) generatorShare() string {
 	switch {
 	case r.ServerMicros == 0:
 		return ""
@@ -121,4 +124,5 @@ func (r *result) generatorShare() string {
 	}
 }
 
-func mebi(n int64) float64 { return float64(n) / (1 << 20) }
+// Mebi returns n bytes in MiB.
+func Mebi(n int64) float64 { return float64(n) / (1 << 20) }

@@ -46,7 +46,7 @@ An operation is one message delivered to one subscriber; its latency counts from
 }
 
 func (t *topicLoad) run(cmd *cobra.Command) error {
-	ctx, stop := interruptible(cmd)
+	ctx, stop := Interruptible(cmd)
 	defer stop()
 	closeAll, err := t.open(ctx)
 	if err != nil {
@@ -96,8 +96,11 @@ func (t *topicLoad) run(cmd *cobra.Command) error {
 
 // fanOut measures the delivery of messages to all subscribers. The measurement starts after each
 // subscriber has received an initial message.
-func (t *topicLoad) fanOut(ctx context.Context, name string, receive func(context.Context, *sdk.Client, func([]byte)) error, send func(context.Context, []byte) error) (*result, error) {
-	value := randomValue(t.valueSize, t.o.seed)
+func (t *topicLoad) fanOut(
+	ctx context.Context, name string,
+	receive func(context.Context, *sdk.Client, func([]byte)) error, send func(context.Context, []byte) error,
+) (*Result, error) {
+	value := RandomValue(t.valueSize, t.o.seed)
 	var subscribers, ready sync.WaitGroup
 	defer subscribers.Wait()
 	subscribe := func(ctx context.Context) error {

@@ -127,7 +127,7 @@ func (f *fanout) wait(ctx context.Context, counter *atomic.Int64, n int64, broke
 
 // run opens the watchers, puts the keys, and waits until all events are delivered.
 func (w *watches) run(cmd *cobra.Command, o *options) error {
-	ctx, stop := interruptible(cmd)
+	ctx, stop := Interruptible(cmd)
 	defer stop()
 	f := &fanout{base: time.Now(), woken: make(chan struct{}, 1), bytes: make([]uint64, o.conns)}
 	for range o.conns {
@@ -143,24 +143,24 @@ func (w *watches) run(cmd *cobra.Command, o *options) error {
 		report, loadErr = h2load.Run(watching, w.watching(o, f))
 		broken <- loadErr
 	}()
-	m, err := newMeter(o)
+	m, err := o.meter()
 	if err != nil {
 		unwatch()
 		<-end
 		return err
 	}
-	p := newProgress(cmd.ErrOrStderr(), "watch", o)
+	p := NewProgress(cmd.ErrOrStderr(), "watch", o.total, o.duration)
 	var elapsed time.Duration
 	if err = f.wait(ctx, &f.created, int64(w.watchers), broken); err != nil {
 		err = fmt.Errorf("open watchers: %w", err)
 	} else {
-		m.begin()
+		m.Begin()
 		began := time.Now()
 		err = w.put(ctx, o, f, broken, p)
 		elapsed = time.Since(began)
-		m.end()
+		m.End()
 	}
-	p.clear()
+	p.Clear()
 	unwatch()
 	<-end
 	err = errors.Join(err, loadErr)
@@ -174,18 +174,18 @@ func (w *watches) run(cmd *cobra.Command, o *options) error {
 	for _, h := range f.latency {
 		r.Latency.Merge(h)
 	}
-	return errors.Join(err, o.print(ctx, cmd, m.result("watch", r)))
+	return errors.Join(err, o.print(ctx, cmd, m.Result("watch", r)))
 }
 
 // put writes keys one at a time, and waits until all their events are delivered. At most w.window
 // puts are undelivered at any time.
-func (w *watches) put(ctx context.Context, o *options, f *fanout, broken <-chan error, p *progress) error {
+func (w *watches) put(ctx context.Context, o *options, f *fanout, broken <-chan error, p *Progress) error {
 	c, err := h2load.Dial(ctx, o.addrs[0], o.access)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	message, keyAt := putRequest(w.size, randomValue(w.valueSize, o.seed))
+	message, keyAt := PutRequest(w.size, RandomValue(w.valueSize, o.seed))
 	each := int64(w.watchers / w.keys)
 	start := time.Now()
 	n := 0
@@ -198,13 +198,13 @@ func (w *watches) put(ctx context.Context, o *options, f *fanout, broken <-chan 
 		if o.rate > 0 && !retry.Sleep(ctx, time.Duration(float64(n)/o.rate*float64(time.Second))-time.Since(start)) {
 			return ctx.Err()
 		}
-		w.set(message[keyAt:keyAt+w.size], n%w.keys)
+		SetKey(message[keyAt:keyAt+w.size], n%w.keys)
 		binary.BigEndian.PutUint64(message[len(message)-w.valueSize:], uint64(time.Since(f.base)))
-		if _, err := c.Call(ctx, putMethod, message); err != nil {
+		if _, err := c.Call(ctx, PutMethod, message); err != nil {
 			return err
 		}
 		if n%64 == 0 {
-			p.show(int64(n))
+			p.Show(int64(n))
 		}
 	}
 	return f.wait(ctx, &f.delivered, int64(n)*each, broken)
@@ -225,7 +225,7 @@ func (w *watches) watching(o *options, f *fanout) h2load.Config {
 			watcher := conn*(w.watchers/o.conns) + min(conn, w.watchers%o.conns)
 			key := make([]byte, w.size)
 			return func(_ int, dst []byte) []byte {
-				w.set(key, watcher%w.keys)
+				SetKey(key, watcher%w.keys)
 				watcher++
 				b, err := proto.MarshalOptions{}.MarshalAppend(dst, &pb.WatchRequest{
 					RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: key}},

@@ -76,30 +76,6 @@ func TestThePKICommandsAreListedOnce(t *testing.T) {
 	}
 }
 
-func TestTheLaboratoryCommandsAreRunnableButNotListed(t *testing.T) {
-	bench := findCommand(t, "bench")
-	var page strings.Builder
-	bench.SetOut(&page)
-	if err := bench.Help(); err != nil {
-		t.Fatal(err)
-	}
-
-	for _, name := range []string{
-		"compare", "compare-blocking", "compare-discovery", "compare-dns", "recipes", "soak-memory",
-	} {
-		cmd := findCommand(t, "bench "+name)
-		if !cmd.Runnable() {
-			t.Errorf("%s cannot be run", cmd.CommandPath())
-		}
-		if strings.Contains(page.String(), "\n  "+name+" ") {
-			t.Errorf("the help lists %s", cmd.CommandPath())
-		}
-		if strings.Contains(renderPage(bench), roff(pageName(cmd))) {
-			t.Errorf("the manual page lists %s", cmd.CommandPath())
-		}
-	}
-}
-
 func findCommand(t *testing.T, path string) *cobra.Command {
 	t.Helper()
 	cmd, rest, err := commandTrees()[0].Find(strings.Fields(path))

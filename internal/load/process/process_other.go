@@ -5,7 +5,6 @@ package process
 import (
 	"errors"
 	"fmt"
-	"os/exec"
 	"runtime"
 	"time"
 )
@@ -38,12 +37,6 @@ func ResetPeak(int) error { return unsupported("resetting a process's peak memor
 func Listener(int) (int, error) {
 	return 0, errors.Join(ErrNoListener, unsupported("finding the process that listens on a port"))
 }
-
-// Cores is not supported on this system.
-func Cores() ([]int, error) { return nil, unsupported("reading the CPU affinity of this process") }
-
-// StartOn is not supported on this system.
-func StartOn(*exec.Cmd, int) error { return unsupported("choosing a core") }
 
 // WakeUps is not supported on this system.
 func WakeUps(int) (int64, error) { return 0, unsupported("wake-ups of a process") }

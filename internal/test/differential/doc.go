@@ -3,7 +3,7 @@
 // watcher's events one by one.
 //
 // The package contains only tests. This command builds both servers (etcd's is a separate module,
-// cmd/internal/bench/etcdserver) and runs them:
+// cmd/musterlab/etcdserver) and runs them:
 //
 //	make differential TIME=5m SEED=7
 //

@@ -570,7 +570,7 @@ func TestEveryAlertFiresOnlyForItsFault(t *testing.T) {
 // etcdMixin returns the alert rules and dashboard queries from the source of an etcd release.
 func etcdMixin(t *testing.T) (rules string, queries []string) {
 	t.Helper()
-	mod := string(must[[]byte](t)(os.ReadFile("../../../cmd/internal/bench/etcdserver/go.mod")))
+	mod := string(must[[]byte](t)(os.ReadFile("../../../cmd/musterlab/etcdserver/go.mod")))
 	version := regexp.MustCompile(`etcd/server/v3 (v\S+)`).FindStringSubmatch(mod)[1]
 	cmd := exec.CommandContext(t.Context(), "go", "mod", "download", "-json", "go.etcd.io/etcd/v3@"+version)
 	cmd.Dir = t.TempDir()

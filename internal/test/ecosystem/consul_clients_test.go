@@ -292,15 +292,6 @@ func TestConsulCallersActAsThemselves(t *testing.T) {
 	c.expect("GET health/service/web => 403")
 }
 
-func TestConsulAndTheAgentAreComparedByBench(t *testing.T) {
-	requireAll(t)
-	t.Parallel()
-	out, err := exec.CommandContext(t.Context(), muster, "bench", "compare-blocking", "--consul", findConsul(t), "--rounds=1", "--watchers=10", "--changes=2").CombinedOutput()
-	if err != nil || !strings.Contains(string(out), "tell 10 that follow") || !strings.Contains(string(out), "processor time") || strings.Contains(string(out), "NaN") {
-		t.Errorf("%v\n%s", err, out)
-	}
-}
-
 func TestConsulClientsAndTemplatesSeeALinkedDataCentre(t *testing.T) {
 	t.Parallel()
 	us, eu := startEndpoint(t, ""), startEndpoint(t, "")

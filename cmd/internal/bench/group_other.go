@@ -1,8 +1,0 @@
-//go:build !unix
-
-package bench
-
-import "syscall"
-
-// ownGroup returns nil, because this system has no process groups.
-func ownGroup() *syscall.SysProcAttr { return nil }

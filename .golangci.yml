@@ -57,7 +57,7 @@ linters:
       - path: _test\.go$
         linters: [forbidigo]
         text: time\.(Now|Since|Until|After|NewTimer|NewTicker|Tick|AfterFunc)
-      - path: _test\.go$
+      - path: _test\.go$|^internal/test/e2e/harness/
         linters: [errcheck, unparam, bodyclose, contextcheck]
       # The goroutines of a node, a server and an announcement outlive the call and stop on Close.
       - path: ^(core/(node/node|server/open)|discovery/announce)\.go$
@@ -101,7 +101,7 @@ linters:
       - path: ^cmd/internal/cli/ctl/snapshot_progress_test\.go$
         linters: [forbidigo]
       # System tests have to poll other processes.
-      - path: ^internal/test/(chaos|platform|incidents|e2e|ecosystem)/.*_test\.go$
+      - path: ^internal/test/(chaos|platform|incidents|e2e|ecosystem)/.*_test\.go$|^internal/test/e2e/harness/
         linters: [forbidigo]
       # The simulator passes a fixed context to its members and ends waits with its own clock.
       - path: ^core/simtest/

@@ -66,6 +66,7 @@ var trees = []rule{
 	{"cmd", libraries + " diagnosis load", "programs may use every library"},
 	{"testutil/must testutil/poll", "", "the tests of every package may import these"},
 	{"testutil", libraries, "test helpers may use every library"},
+	{"test/e2e/harness", libraries + " testutil", "the helpers of the end-to-end tests may use every library"},
 	{"test", "", "system tests have no shipped code"},
 	{". internal", "", "these packages only document the others"},
 }
@@ -269,6 +270,10 @@ var layers = []rule{
 		"internal/testutil/...", "core/... internal/registry/hub internal/testutil/..." + clientLibraries,
 		"test helpers know no command",
 	},
+	{
+		"internal/test/e2e/harness", "core/... internal/test/e2e/harness/... internal/testutil/..." + clientLibraries,
+		"the end-to-end tests run commands only as processes",
+	},
 	{"internal/test/... . cmd core internal", "", "these hold tests or documentation"},
 }
 
@@ -331,7 +336,9 @@ func checkImports(t *testing.T, path string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if strings.HasPrefix(imported, "go.etcd.io/etcd/server") || strings.HasPrefix(imported, "go.etcd.io/etcd/client/v3") {
+		isServer := strings.HasPrefix(imported, "go.etcd.io/etcd/server")
+		isClient := strings.HasPrefix(imported, "go.etcd.io/etcd/client/v3")
+		if isServer || (isClient && pkg != "internal/test/e2e/harness") { // only tests may import the harness
 			t.Errorf("%s imports %s: the binary must not link etcd's server or client", path, imported)
 		}
 		ours, ok := strings.CutPrefix(imported, modulePath)

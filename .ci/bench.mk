@@ -58,7 +58,7 @@ $(BIN)/bench-nats: $(JETSTREAM)/go.mod
 	$(GO) build -C $(JETSTREAM) -o "$(abspath $@)" github.com/nats-io/nats-server/v2
 
 bench-proxy: $(ETCD) ## Compare the agent's CPU time per put with etcd grpc-proxy; measure 1,000 watchers
-	$(GO) test ./internal/test/e2e -count=1 -v -run TestEtcdEndpointCosts -grpc-proxy "$(abspath $(ETCD))"
+	$(GO) test ./internal/test/e2e/long -count=1 -v -run TestEtcdEndpointCosts -grpc-proxy "$(abspath $(ETCD))"
 
 bench-pods: build ## Measure an agent with 110 pods, simulated through Kubernetes' API server; needs make deps FOR=ecosystem
 	MUSTER_E2E_BINARY="$(CURDIR)"/$(BIN)/muster $(GO) test ./internal/test/ecosystem -count=1 -v -run TestFullNodeCosts -pods 110
@@ -67,15 +67,15 @@ bench-config: ## Measure the time and the writes of a setting's rollout (READERS
 	$(GO) test ./recipes/config -count=1 -v -run TestRolloutCost -readers $(or $(READERS),1000) -bytes $(or $(BYTES),1024)
 
 bench-backup: ## Measure backup, restore and undo
-	$(GO) test ./internal/test/e2e -count=1 -v -timeout 0 -run TestBackupCost -backup-round 5s
-	$(GO) test ./internal/test/e2e -count=1 -v -run TestUndoRestoresManyKeys -undo-keys 100000
+	$(GO) test ./internal/test/e2e/overload -count=1 -v -timeout 0 -run TestBackupCost -backup-round 5s
+	$(GO) test ./internal/test/e2e/long -count=1 -v -run TestUndoRestoresManyKeys -undo-keys 100000
 	$(GO) test ./cmd/internal/cli/backup -run '^$$' -bench Restore -benchtime 1x -restore-keys 1000000
 
 agent-footprint: ## Measure an agent's memory and CPU time
 	$(GO) test ./internal/test/agent -count 1 -v -run Footprint -footprint 40s
 
 idle-agent: ## Count the requests that an idle agent sends
-	$(GO) test ./internal/test/e2e -count 1 -v -timeout 15m -run TestAnIdleAgent -idle 2m
+	$(GO) test ./internal/test/e2e/long -count 1 -v -timeout 15m -run TestAnIdleAgent -idle 2m
 
 link-costs: ## Measure a link over TLS at 80 ms latency; needs user namespaces
 	$(GO) test ./cmd/internal/cli/link -run TestWhatALinkCosts -v -count=1 -args -costs

@@ -11,7 +11,7 @@ console-test: build $(CONSOLE_TOOLS) ## Type-check the console and test it in a 
 	$(CONSOLE) run check
 	$(CONSOLE) test
 
-CLIENT_APPS  = internal/test/e2e/testdata/apps
+CLIENT_APPS  = internal/test/e2e/clients/testdata/apps
 PYTHON_FILES = sdk/python/muster.py examples/http-recipes/worker.py $(wildcard $(CLIENT_APPS)/*.py) \
                internal/test/compat/testdata/describe.py
 NODE_FILES   = sdk/node/muster.mjs $(wildcard $(CLIENT_APPS)/*.mjs)

@@ -69,7 +69,7 @@ discovery-chaos: ## Inject faults into 3 members and 20 agents with 2,000 instan
 	$(GO) test ./internal/test/chaos -run TestRegistryUnder -v -count=1 -timeout 0 -args -registry=$(call time-or,10m) $(CHAOS_SEED)
 
 recipes-chaos: ## Run all recipes, Consul's locks, shell jobs and four languages' clients under faults (TIME=5m each)
-	$(GO) test ./internal/test/e2e -run 'TestRecipesUnderFaults|TestConsumersUnderFaults|TestQueueControlsUnderFaults|TestPublishersUnderFaults|TestReleasedSubscribers|TestReleasedPublishers|TestSessionLocksUnderFaults|TestShellJobsUnderFaults|TestClientsGive' -v -count=1 -timeout 0 -args -recipes=$(TIME) $(ARGS)
+	$(GO) test -p 1 ./internal/test/e2e/recipes ./internal/test/e2e/clients -run 'TestRecipesUnderFaults|TestConsumersUnderFaults|TestQueueControlsUnderFaults|TestPublishersUnderFaults|TestReleasedSubscribers|TestReleasedPublishers|TestSessionLocksUnderFaults|TestShellJobsUnderFaults|TestClientsGive' -v -count=1 -timeout 0 -args -recipes=$(TIME) $(ARGS)
 
 link-chaos: ## Partition, freeze, restore and recreate three linked clusters
 	$(GO) test ./cmd/internal/cli/link -run TestThreeLinked -v -count=1 -timeout 30m -args -chaos
@@ -89,13 +89,13 @@ platform-mutants: ## Check that the platform test finds each known bug
 	@MUSTER_E2E_BINARY=$(BIN)/muster-simbugs $(BIN)/platform -test.run '^TestKnownBugs' -test.v -test.timeout 0 -mutants $(CHAOS_SEED) $(ARGS)
 
 enrollment: ## Check that 1,000 hosts enroll while no other request fails; the goal is a minute
-	$(GO) test ./internal/test/e2e -run TestManyHostsEnroll -v -count=1 -args -enroll-hosts=1000
+	$(GO) test ./internal/test/e2e/security -run TestManyHostsEnroll -v -count=1 -args -enroll-hosts=1000
 
 replacements: ## Check that one token enrolls 200 hosts with recycled names, while members and CAs are replaced (HOSTS=200)
-	$(GO) test ./internal/test/e2e -run TestOneTokenOutlives -v -count=1 -timeout 30m -args -replacements=$(or $(HOSTS),200)
+	$(GO) test ./internal/test/e2e/agent -run TestOneTokenOutlives -v -count=1 -timeout 30m -args -replacements=$(or $(HOSTS),200)
 
 logins: ## Check that 1,000 hosts with passwords log in, and then need no hash after restarts (HOSTS=1000)
-	$(GO) test ./internal/test/e2e -run TestHostsHashTheirPasswords -v -count=1 -timeout 30m -args -login-hosts=$(or $(HOSTS),1000)
+	$(GO) test ./internal/test/e2e/security -run TestHostsHashTheirPasswords -v -count=1 -timeout 30m -args -login-hosts=$(or $(HOSTS),1000)
 
 agent-outage: ## Run agents through an outage and rounds of lost registrations (TIME=5m ROUNDS=20)
 	$(GO) test ./internal/test/agent -count 1 -v -timeout 20m -run 'ThroughAnOutage|NeverGivesUp' -outage $(call time-or,5m) -cycles $(or $(ROUNDS),20)
@@ -104,38 +104,38 @@ agent-restarts: ## Restart 20 agents in turn under load
 	$(GO) test ./internal/test/agent -count 1 -v -run RollingRestart -agents 20
 
 examples-outage: ## Run the examples through an outage, a rolling restart and a restore; takes 3 minutes
-	$(GO) test ./internal/test/e2e -run TestExamplesSurvive -v -count=1 -timeout 0 -args -examples $(ARGS)
+	$(GO) test ./internal/test/e2e/clients -run TestExamplesSurvive -v -count=1 -timeout 0 -args -examples $(ARGS)
 
 recycling: ## Publish settings to a Gunicorn that replaces its workers; takes 2 minutes
-	$(GO) test ./internal/test/e2e -run TestGunicornReplacesWorkers -v -count=1 -args -recycling $(ARGS)
+	$(GO) test ./internal/test/e2e/clients -run TestGunicornReplacesWorkers -v -count=1 -args -recycling $(ARGS)
 
 ETCD := $(BIN)/bench-etcd-server
 
 overload: light-user ## Run light-user, then offer ten times the sustainable write rate (TIME=1m)
-	$(GO) test ./internal/test/e2e -run TestOverload -v -count=1 -timeout 0 -args -overload=$(call time-or,30s)
+	$(GO) test ./internal/test/e2e/overload -run TestOverload -v -count=1 -timeout 0 -args -overload=$(call time-or,30s)
 
 recovery-under-load: build ## Check that members with little spare CPU time recover; needs root (ARGS='--phases freeze')
 	$(GO) test -c -o $(BIN)/bench-fleet ./cmd/musterlab/fleet
 	@$(BIN)/bench-fleet --muster $(BIN)/muster --parts recovery $(ARGS)
 
 crowd: ## Check that a member with 256 MiB survives reconnecting TLS clients; needs root (CLIENTS=3200)
-	$(GO) test ./internal/test/e2e -run TestASmallMemberSurvivesACrowd -v -count=1 -args -crowd=$(or $(CLIENTS),3200)
+	$(GO) test ./internal/test/e2e/long -run TestASmallMemberSurvivesACrowd -v -count=1 -args -crowd=$(or $(CLIENTS),3200)
 
 leaks: ## Check that three members with 256 MiB survive clients that leak watches and waiting calls; needs root
-	$(GO) test ./internal/test/e2e -run TestLeaksLeaveSmallMembersAlive -v -count=1 -args -leaks
+	$(GO) test ./internal/test/e2e/long -run TestLeaksLeaveSmallMembersAlive -v -count=1 -args -leaks
 
 ageing: $(PREVIOUS) ## Check that members with 512 MiB survive history, a full store, an undo and an upgrade; needs root
-	$(GO) test ./internal/test/e2e -run TestSmallMembers -v -count=1 -timeout 30m -args -ageing
+	$(GO) test ./internal/test/e2e/long -run TestSmallMembers -v -count=1 -timeout 30m -args -ageing
 
 light-user: $(ETCD) ## Measure a light user beside a heavy one, on Muster and etcd (ONLY=reads/muster)
-	$(GO) test ./internal/test/e2e -run 'TestALightUser/$(ONLY)' -v -count=1 -timeout 0 -args -light-user=8s -light-user-etcd="$(abspath $(ETCD))"
+	$(GO) test ./internal/test/e2e/overload -run 'TestALightUser/$(ONLY)' -v -count=1 -timeout 0 -args -light-user=8s -light-user-etcd="$(abspath $(ETCD))"
 
 stalled-clients: ## Measure peak memory with stalled clients on each route (CLIENTS=1000)
-	MUSTER_STALLED_CLIENTS=$(or $(CLIENTS),1000) $(GO) test ./internal/test/e2e -run TestStalledClients -v -count=1 -timeout 90m
+	MUSTER_STALLED_CLIENTS=$(or $(CLIENTS),1000) $(GO) test ./internal/test/e2e/overload -run TestStalledClients -v -count=1 -timeout 90m
 
 alerts: ## Trigger every alert under a real Prometheus; takes 3 minutes
 	.ci/install ecosystem
-	$(GO) test ./internal/test/e2e -run TestEveryAlert -v -count=1 -timeout 0 -parallel 6 -args -alerts
+	$(GO) test ./internal/test/e2e/long -run TestEveryAlert -v -count=1 -timeout 0 -parallel 6 -args -alerts
 
 notices: build ## Check which incidents reach Alertmanager's receiver; needs root and takes 9 minutes
 	$(GO) test ./internal/registry/sweep -run 'TestLastingOutage|TestStoppingAProgram' -count=1 -args -all-outages
@@ -157,10 +157,10 @@ load-balancer: build ## Check what a site behind HAProxy loses when its member f
 ##@ Compatibility
 
 compat: try-deps ## Run the end-to-end tests, including etcd's client and etcdctl
-	$(GO) test -count=1 -timeout 10m ./internal/test/e2e
+	$(GO) test -p 1 -count=1 -timeout 10m ./internal/test/e2e/...
 
 upgrades: $(PREVIOUS) ## Upgrade from the last release and go back, under load and with its clients (TIME=1m)
-	$(GO) test ./internal/test/e2e -run 'TestClustersAreUpgraded|TestAProductionUpgrade' -v -count=1 -timeout 0 -args \
+	$(GO) test ./internal/test/e2e/upgrade -run 'TestClustersAreUpgraded|TestAProductionUpgrade' -v -count=1 -timeout 0 -args \
 	  -upgrades=$(call time-or,20s)
 
 third-parties: $(BIN)/bench-coredns ## Run unmodified third-party programs against real members (ONLY=regexp EXCEPT=regexp)

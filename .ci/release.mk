@@ -53,7 +53,7 @@ release-check: ## Run a bounded version of each long-running test, or resume; ne
 
 record-release: NAME = $(shell git rev-parse HEAD | cut -c1-7)
 record-release: ## Record this commit's interfaces and data as the last release, for the compatibility tests
-	$(GO) test -count=1 -run Released ./internal/test/compat ./cmd/internal/cli ./cmd/internal/cli/backup ./internal/test/e2e -args -record=$(NAME)
+	$(GO) test -count=1 -run Released ./internal/test/compat ./cmd/internal/cli ./cmd/internal/cli/backup ./internal/test/e2e/upgrade -args -record=$(NAME)
 	find internal/test/compat/$$(cut -c1-7 .ci/last-release) -name '*.txt' ! -name stored.txt -delete
 	touch internal/test/compat/$(NAME)/breaks.txt
 	git rev-parse HEAD > .ci/last-release

@@ -1,4 +1,4 @@
-package e2e
+package agent
 
 import (
 	"net/http"
@@ -10,68 +10,62 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
-// run runs several commands of `muster ctl` as the administrator.
-func (c *managedCluster) run(t *testing.T, commands ...string) {
+// requireCtlRefuses checks that a command of `muster ctl` fails with an error that contains want.
+func requireCtlRefuses(t *testing.T, c *harness.ManagedCluster, command, want string) {
 	t.Helper()
-	for _, command := range commands {
-		c.Ctl(t, strings.Fields(command)...)
-	}
-}
-
-// refuses checks that a command of `muster ctl` fails with an error that contains want.
-func (c *managedCluster) refuses(t *testing.T, command, want string) {
-	t.Helper()
-	if r := c.TryCtl(t, strings.Fields(command)...); r.code == 0 || !strings.Contains(r.stderr, want) {
-		t.Errorf("%s: got exit code %d and %s\nwant %q", command, r.code, r.stderr, want)
+	if r := c.TryCtl(t, strings.Fields(command)...); r.Code == 0 || !strings.Contains(r.Stderr, want) {
+		t.Errorf("%s: got exit code %d and %s\nwant %q", command, r.Code, r.Stderr, want)
 	}
 }
 
 func TestOneCommandChangesTheRightsOfAGroup(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
-	c.run(t, "role add conf --for viewer --prefix conf/", "put conf/colour blue", "host-group add shop --services web")
+	c := harness.StartManaged(t, 1)
+	c.Run(t, "role add conf --for viewer --prefix conf/", "put conf/colour blue", "host-group add shop --services web")
 	// The lease lasts so long that only a notice from the cluster can explain a prompt change.
 	const config = "node-addr: 10.0.0.7\nlease-ttl: 1h\nservices: [{name: web, ports: {http: 80}}, {name: pay, ports: {http: 81}}]\ntemplates: [{source: in, dest: out}]\n"
 	const payName = "pay.svc.muster.internal"
 	old := c.TokenFile(t, "--for=agent", "--services=web,db", "--uses=9")
-	hosts := map[string]enrolledHost{}
+	hosts := map[string]harness.EnrolledHost{}
 	for node, token := range map[string]string{"h1": c.TokenFile(t, "--for=agent", "--group=shop"), "h2": old} {
-		h := newEnrolledHost(t, config)
-		h.write(t, "in", `{{key "conf/colour"}}`)
-		h.run(t, nil, "--enroll-file", token, "--node-name", node)
-		awaitAddresses(t, h.dns, node+"-web.web.default.svc.muster.internal", "10.0.0.7")
+		h := harness.NewEnrolledHost(t, config)
+		h.Write(t, "in", `{{key "conf/colour"}}`)
+		h.Run(t, nil, "--enroll-file", token, "--node-name", node)
+		harness.AwaitAddresses(t, h.DNS, node+"-web.web.default.svc.muster.internal", "10.0.0.7")
 		hosts[node] = h
 	}
-	hosts["h1"].awaitStatus(t, "'muster ctl host-group grant shop --services pay'")
-	wantText(t, c.TryCtl(t, "host-group", "join", "shop", "--token", strings.TrimSpace(string(read(t, old)))).stderr, "hosts have lost services=db")
-	wantText(t, c.Ctl(t, "host-group", "list"), "shop, hosts=2, services=web")
+	hosts["h1"].AwaitStatus(t, "'muster ctl host-group grant shop --services pay'")
+	harness.WantText(t, c.TryCtl(t, "host-group", "join", "shop", "--token",
+		strings.TrimSpace(string(harness.Read(t, old)))).Stderr, "hosts have lost services=db")
+	harness.WantText(t, c.Ctl(t, "host-group", "list"), "shop, hosts=2, services=web")
 
-	c.run(t, "host-group grant shop --services pay --role conf")
+	c.Run(t, "host-group grant shop --services pay --role conf")
 	for node, h := range hosts {
-		awaitAddresses(t, h.dns, node+"-pay.pay.default.svc.muster.internal", "10.0.0.7")
-		eventually(t, "the template has the key", func() bool { return h.rendered() == "blue" })
-		h.awaitStatus(t, "services: pay,web;")
+		harness.AwaitAddresses(t, h.DNS, node+"-pay.pay.default.svc.muster.internal", "10.0.0.7")
+		harness.Eventually(t, "the template has the key", func() bool { return h.Rendered() == "blue" })
+		h.AwaitStatus(t, "services: pay,web;")
 	}
 
-	c.refuses(t, "host-group withdraw shop --services pya", "does not have services=pya")
-	c.run(t, "host-group withdraw shop --services pay --role conf", "put conf/colour red")
+	requireCtlRefuses(t, c, "host-group withdraw shop --services pya", "does not have services=pya")
+	c.Run(t, "host-group withdraw shop --services pay --role conf", "put conf/colour red")
 	for node, h := range hosts {
-		awaitAddresses(t, h.dns, payName)
-		h.awaitStatus(t, "may not read")
-		awaitAddresses(t, h.dns, node+"-web.web.default.svc.muster.internal", "10.0.0.7")
-		if got := h.rendered(); got != "blue" {
+		harness.AwaitAddresses(t, h.DNS, payName)
+		h.AwaitStatus(t, "may not read")
+		harness.AwaitAddresses(t, h.DNS, node+"-web.web.default.svc.muster.internal", "10.0.0.7")
+		if got := h.Rendered(); got != "blue" {
 			t.Errorf("%s has rendered %q without the role", node, got)
 		}
 	}
 
 	// A token for one host's name keeps it in its group.
-	wantText(t, c.Ctl(t, "token", "create", "--for=agent", "--name=h1", "-w", "json"), `"group":"shop"`)
+	harness.WantText(t, c.Ctl(t, "token", "create", "--for=agent", "--name=h1", "-w", "json"), `"group":"shop"`)
 	// A host that has joined another group does not move with its token.
-	c.run(t, "host-group add other", "host-group add third")
-	c.run(t, "host-group join other h2 --force", "host-group join third --token "+string(read(t, old)))
-	wantText(t, c.Ctl(t, "host-group", "list"), "other, hosts=1", "third, hosts=0")
+	c.Run(t, "host-group add other", "host-group add third")
+	c.Run(t, "host-group join other h2 --force", "host-group join third --token "+string(harness.Read(t, old)))
+	harness.WantText(t, c.Ctl(t, "host-group", "list"), "other, hosts=1", "third, hosts=0")
 	for command, want := range map[string]string{
 		"host-group delete shop":                               "is in the group shop",
 		"host-group add shop --services db":                    "exists",
@@ -82,101 +76,105 @@ func TestOneCommandChangesTheRightsOfAGroup(t *testing.T) {
 		"token create --for agent --group shop --services pay": "cannot be used with",
 		"token create --for member --ephemeral":                "need --for agent",
 	} {
-		c.refuses(t, command, want)
+		requireCtlRefuses(t, c, command, want)
 	}
 }
 
 func TestJoiningAGroupNeedsForceToWithdrawARunningService(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
+	c := harness.StartManaged(t, 1)
 	token := c.TokenFile(t, "--for=agent", "--services=*")
-	h := newEnrolledHost(t, "node-addr: 10.0.0.7\nservices: [{name: web, ports: {http: 80}}]\n")
-	h.run(t, nil, "--enroll-file", token, "--node-name", "h1")
+	h := harness.NewEnrolledHost(t, "node-addr: 10.0.0.7\nservices: [{name: web, ports: {http: 80}}]\n")
+	h.Run(t, nil, "--enroll-file", token, "--node-name", "h1")
 	const name = "web.svc.muster.internal"
-	awaitAddresses(t, h.dns, name, "10.0.0.7")
-	c.run(t, "host-group add shop --services db", "host-group add idle")
+	harness.AwaitAddresses(t, h.DNS, name, "10.0.0.7")
+	c.Run(t, "host-group add shop --services db", "host-group add idle")
 
-	c.refuses(t, "host-group join shop --token "+string(read(t, token)), "services that have instances: web")
-	refusal := c.TryCtl(t, "host-group", "join", "shop", "h1").stderr
-	wantText(t, c.Ctl(t, "host-group", "list"), "shop, hosts=0")
+	requireCtlRefuses(t, c, "host-group join shop --token "+string(harness.Read(t, token)),
+		"services that have instances: web")
+	refusal := c.TryCtl(t, "host-group", "join", "shop", "h1").Stderr
+	harness.WantText(t, c.Ctl(t, "host-group", "list"), "shop, hosts=0")
 	_, remedy, _ := strings.Cut(refusal, "keep them with: muster ctl ")
-	c.run(t, remedy, "host-group join shop h1")
-	awaitAddresses(t, h.dns, name, "10.0.0.7")
+	c.Run(t, remedy, "host-group join shop h1")
+	harness.AwaitAddresses(t, h.DNS, name, "10.0.0.7")
 
-	c.refuses(t, "host-group join idle h1", "add --force")
-	c.run(t, "host-group join idle h1 --force")
-	awaitAddresses(t, h.dns, name)
+	requireCtlRefuses(t, c, "host-group join idle h1", "add --force")
+	c.Run(t, "host-group join idle h1 --force")
+	harness.AwaitAddresses(t, h.DNS, name)
 }
 
 func TestASecondTokenForANameBuildsOnTheFirst(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
-	h := newEnrolledHost(t, hostWithWeb+"node-name: h1\n")
-	h.run(t, nil, "--enroll-file", c.TokenFile(t, "--for=agent", "--services=web"))
-	c.run(t, "role add conf", "token create --for agent --name h1 --services web,pay")
-	wantText(t, c.Ctl(t, "token", "create", "--for=agent", "--name=h1", "--role=conf", "-w", "json"), `"roles":["conf"],"services":["pay","web"]`)
+	c := harness.StartManaged(t, 1)
+	h := harness.NewEnrolledHost(t, harness.HostWithWeb+"node-name: h1\n")
+	h.Run(t, nil, "--enroll-file", c.TokenFile(t, "--for=agent", "--services=web"))
+	c.Run(t, "role add conf", "token create --for agent --name h1 --services web,pay")
+	harness.WantText(t, c.Ctl(t, "token", "create", "--for=agent", "--name=h1", "--role=conf", "-w", "json"),
+		`"roles":["conf"],"services":["pay","web"]`)
 }
 
 func TestATokenForAnUnknownNameDoesNotEscapeConfinement(t *testing.T) {
 	t.Parallel()
 	const unknown, remedy = "token create --for agent --name h9", "--group GROUP or --services"
-	c := startManaged(t, 1)
-	c.run(t, unknown, "host-group add shop --services web")
-	c.refuses(t, unknown, remedy)
-	c.run(t, unknown+" --group shop", unknown+" --services *.*")
+	c := harness.StartManaged(t, 1)
+	c.Run(t, unknown, "host-group add shop --services web")
+	requireCtlRefuses(t, c, unknown, remedy)
+	c.Run(t, unknown+" --group shop", unknown+" --services *.*")
 
-	c = startManaged(t, 1)
-	h := newEnrolledHost(t, hostWithWeb+"node-name: h1\n")
-	h.run(t, nil, "--enroll-file", c.TokenFile(t, "--for=agent", "--services=web"))
-	c.refuses(t, unknown, remedy)
-	c.run(t, "token create --for agent --name h1")
+	c = harness.StartManaged(t, 1)
+	h := harness.NewEnrolledHost(t, harness.HostWithWeb+"node-name: h1\n")
+	h.Run(t, nil, "--enroll-file", c.TokenFile(t, "--for=agent", "--services=web"))
+	requireCtlRefuses(t, c, unknown, remedy)
+	c.Run(t, "token create --for agent --name h1")
 }
 
 func TestRolesForTheUsualPurposes(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
-	c.run(t, "role add shop --for app --services web", "role add support --for viewer", "role add scraper --for metrics", "put other/k v")
-	h := newEnrolledHost(t, "node-addr: 10.0.0.7\n")
-	h.run(t, nil, "--enroll-file", c.TokenFile(t, "--for=agent"))
+	c := harness.StartManaged(t, 1)
+	c.Run(t, "role add shop --for app --services web", "role add support --for viewer",
+		"role add scraper --for metrics", "put other/k v")
+	h := harness.NewEnrolledHost(t, "node-addr: 10.0.0.7\n")
+	h.Run(t, nil, "--enroll-file", c.TokenFile(t, "--for=agent"))
 	requests := [][3]string{
-		{"GET", h.http + "/v1/services", ""},
-		{"GET", h.consul + "/v1/catalog/services", ""},
-		{"GET", h.consul + "/v1/kv/other/k", ""},
-		{"PUT", h.consul + "/v1/kv/shop/k", "v"},
-		{"POST", h.http + "/v1/queues/shop%2Fjobs/items", "job"},
-		{"PUT", h.http + "/v1/agent/services/web", `{"ports": {"http": 80}}`},
-		{"PUT", h.http + "/v1/agent/services/db", `{"ports": {"sql": 5432}}`},
+		{"GET", h.HTTP + "/v1/services", ""},
+		{"GET", h.Consul + "/v1/catalog/services", ""},
+		{"GET", h.Consul + "/v1/kv/other/k", ""},
+		{"PUT", h.Consul + "/v1/kv/shop/k", "v"},
+		{"POST", h.HTTP + "/v1/queues/shop%2Fjobs/items", "job"},
+		{"PUT", h.HTTP + "/v1/agent/services/web", `{"ports": {"http": 80}}`},
+		{"PUT", h.HTTP + "/v1/agent/services/db", `{"ports": {"sql": 5432}}`},
 	}
 	for role, want := range map[string]string{"shop": "yynyyyn", "support": "yyynnnn", "scraper": "yynnnnn"} {
-		c.run(t, "user add "+role+":secret", "user grant-role "+role+" "+role)
+		c.Run(t, "user add "+role+":secret", "user grant-role "+role+" "+role)
 		for i, r := range requests {
-			code, body := requestAs(t, role+":secret", r[0], r[1], r[2])
+			code, body := harness.RequestAs(t, role+":secret", r[0], r[1], r[2])
 			if want[i] == 'y' && code >= 300 || want[i] == 'n' && code != http.StatusForbidden {
 				t.Errorf("%s: %s %s: got %d %s, want allowed = %c", role, r[0], r[1], code, body, want[i])
 			}
 		}
 	}
-	c.refuses(t, "role add wide --for app --prefix /", "includes /muster/")
+	requireCtlRefuses(t, c, "role add wide --for app --prefix /", "includes /muster/")
 }
 
 func TestRevokingAPersonListsTheirTokens(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
+	c := harness.StartManaged(t, 1)
 	c.Ctl(t, "enroll", "--profile=anne", "--enroll-file", c.TokenFile(t, "--for=client", "--name=anne", "--role=root"))
-	c.run(t, "user add bob:secret", "user grant-role bob root")
+	c.Run(t, "user add bob:secret", "user grant-role bob root")
 	for as, revoke := range map[string]string{"--profile=anne": "identity revoke client:anne", "--user=bob:secret": "user delete bob"} {
-		token := must[enroll.Token](t)(enroll.ParseToken(c.Token(t, as, "--for=client", "--role=root")))
-		wantText(t, c.TryCtl(t, strings.Fields(revoke)...).stderr, token.ID+", client, -, revoked", "roles=root")
+		token := harness.Must[enroll.Token](t)(enroll.ParseToken(c.Token(t, as, "--for=client", "--role=root")))
+		harness.WantText(t, c.TryCtl(t, strings.Fields(revoke)...).Stderr,
+			token.ID+", client, -, revoked", "roles=root")
 	}
 }
 
 func TestRevokingOneselfListsTheEndedTokens(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
+	c := harness.StartManaged(t, 1)
 	c.Ctl(t, "enroll", "--profile=ben", "--enroll-file", c.TokenFile(t, "--for=client", "--name=ben", "--role=root"))
-	token := must[enroll.Token](t)(enroll.ParseToken(c.Token(t, "--profile=ben", "--for=client", "--name=ben")))
+	token := harness.Must[enroll.Token](t)(enroll.ParseToken(c.Token(t, "--profile=ben", "--for=client", "--name=ben")))
 	r := c.TryCtl(t, "--profile=ben", "identity", "revoke", "client:ben", "--force")
-	wantText(t, r.stderr, "Revoked these tokens", token.ID+", client, ben, revoked")
+	harness.WantText(t, r.Stderr, "Revoked these tokens", token.ID+", client, ben, revoked")
 }
 
 func TestRemovingAMemberListsTheTokensOfItsAdministrator(t *testing.T) {
@@ -184,42 +182,45 @@ func TestRemovingAMemberListsTheTokensOfItsAdministrator(t *testing.T) {
 		t.Skip("needs a second loopback address")
 	}
 	t.Parallel()
-	c, secret := newManaged(t), filepath.Join(t.TempDir(), "join-token")
+	c, secret := harness.NewManaged(t), filepath.Join(t.TempDir(), "join-token")
 	if err := os.WriteFile(secret, []byte("0123456789abcdef"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	first, second := c.NewMember(t), c.NewMember(t)
 	second.Peer = strings.Replace(second.Peer, "127.0.0.1", "127.0.0.2", 1) // both listen on the join port
-	_, port, _ := strings.Cut(newMember(t, "unused").Peer, ":")
-	for m, profile := range map[*Member]string{first: c.Profile("default"), second: c.Profile("second")} {
-		c.Launch(t, m, append(listenFlags(m), "--join-enroll", "--join-token-file="+secret, "--join-port="+port,
+	_, port, _ := strings.Cut(harness.NewMember(t, "unused").Peer, ":")
+	for m, profile := range map[*harness.Member]string{first: c.Profile("default"), second: c.Profile("second")} {
+		c.Launch(t, m, append(harness.ListenFlags(m), "--join-enroll", "--join-token-file="+secret, "--join-port="+port,
 			"--admin-profile="+profile, "--initial-advertise-peer-urls="+m.URL(m.Peer),
 			"--join="+first.URL(first.Peer)+","+second.URL(second.Peer))...)
 	}
 	var members string
-	eventually(t, "two voters", func() bool {
-		members = c.TryCtl(t, "--profile=second", "member", "list").stdout
+	harness.Eventually(t, "two voters", func() bool {
+		members = c.TryCtl(t, "--profile=second", "member", "list").Stdout
 		return strings.Count(members, "false") == 2
 	})
-	ends := must[enroll.Token](t)(enroll.ParseToken(c.Token(t, "--profile=second", "--for=member")))
-	stays := must[enroll.Token](t)(enroll.ParseToken(c.Token(t, "--profile=second", "--for=agent", "--uses=9")))
+	ends := harness.Must[enroll.Token](t)(enroll.ParseToken(c.Token(t, "--profile=second", "--for=member")))
+	stays := harness.Must[enroll.Token](t)(enroll.ParseToken(c.Token(t, "--profile=second", "--for=agent", "--uses=9")))
 	id := regexp.MustCompile(`(\w+), started, ` + second.Name + ",").FindStringSubmatch(members)[1]
-	var r result
-	eventually(t, "the removal", func() bool { // the cluster refuses it at first, as "unhealthy"
+	var r harness.Result
+	harness.Eventually(t, "the removal", func() bool { // the cluster refuses it at first, as "unhealthy"
 		r = c.TryCtl(t, "member", "remove", id)
-		return r.code == 0
+		return r.Code == 0
 	})
-	wantText(t, r.stderr, "client:admin-on-"+second.Name, ends.ID+", member, -, revoked", stays.ID+", agent, -, active")
+	harness.WantText(t, r.Stderr, "client:admin-on-"+second.Name, ends.ID+", member, -, revoked",
+		stays.ID+", agent, -, active")
 }
 
 func TestCtlWithoutAProfileSaysHowToGetOne(t *testing.T) {
 	t.Parallel()
-	m := startManaged(t, 1).Members[0]
+	m := harness.StartManaged(t, 1).Members[0]
 	for _, endpoint := range []string{m.Client, m.URL(m.Client)} {
 		for _, command := range []string{"endpoint health", "doctor", "get k"} {
-			r := runProgram(t, homeEnv(t.TempDir()), "", muster, strings.Fields("ctl --command-timeout=500ms --endpoints="+endpoint+" "+command)...)
-			if r.code == 0 || !strings.Contains(r.stderr, "'muster ctl enroll --enroll-file FILE'") || strings.Contains(r.stdout+r.stderr, "unhealthy") {
-				t.Errorf("%s at %s: exit code %d\n%s%s", command, endpoint, r.code, r.stdout, r.stderr)
+			r := harness.RunProgram(t, harness.HomeEnv(t.TempDir()), "", harness.Muster,
+				strings.Fields("ctl --command-timeout=500ms --endpoints="+endpoint+" "+command)...)
+			if r.Code == 0 || !strings.Contains(r.Stderr, "'muster ctl enroll --enroll-file FILE'") ||
+				strings.Contains(r.Stdout+r.Stderr, "unhealthy") {
+				t.Errorf("%s at %s: exit code %d\n%s%s", command, endpoint, r.Code, r.Stdout, r.Stderr)
 			}
 		}
 	}

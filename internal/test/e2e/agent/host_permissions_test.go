@@ -1,11 +1,8 @@
-package e2e
+package agent
 
 import (
-	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -18,9 +15,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
@@ -29,6 +24,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/protocol/presence"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/recipes/rpc/v3electionpb"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
@@ -45,59 +41,63 @@ const (
 // A hostMatrix is a cluster with one running agent, "web", whose role grants every key. The other
 // hosts have registered and were then killed, so their keys and leases stay as they are.
 type hostMatrix struct {
-	*managedCluster
-	member      *Member
-	host        *confinedHost
-	admin, self certUser
-	others      map[string]*confinedHost
+	*harness.ManagedCluster
+	member      *harness.Member
+	host        *harness.ConfinedHost
+	admin, self harness.CertUser
+	others      map[string]*harness.ConfinedHost
 	// The leases of "web", of "web-1", and of a host without services.
 	ownLease, othersLease, emptyLease int64
 }
 
 func startHostMatrix(t *testing.T) *hostMatrix {
-	c := startManaged(t, 1, "--log-level=debug", "--enable-v2")
-	x := &hostMatrix{managedCluster: c, member: c.Members[0], others: map[string]*confinedHost{}}
-	x.admin = dialWithCert(t, x.member, profileTLS(t, c.Profile("default")))
+	c := harness.StartManaged(t, 1, "--log-level=debug", "--enable-v2")
+	x := &hostMatrix{ManagedCluster: c, member: c.Members[0], others: map[string]*harness.ConfinedHost{}}
+	x.admin = harness.DialWithCert(t, x.member, harness.ProfileTLS(t, c.Profile("default")))
 	grantAll(t, c)
 	const web = "{name: web, ports: {main: 80}, checks: [{ttl: 1h, initial: passing}]}"
 	token := c.TokenFile(t, "--for=agent", "--services=web", "--uses=4")
 	for node, services := range map[string]string{"web-1": web, "a--b": web, "root": web, x.member.Name: ""} {
-		x.others[node] = newConfinedHost(t, node, services)
-		x.others[node].launch(t, "--enroll-file", token)
+		x.others[node] = harness.NewConfinedHost(t, node, services)
+		x.others[node].Launch(t, "--enroll-file", token)
 	}
 	for node, h := range x.others {
-		x.admin.await(t, hostrecord.AddressKey(node))
+		x.admin.Await(t, hostrecord.AddressKey(node))
 		if node != x.member.Name {
-			awaitAddresses(t, h.dns, node+"-web.web.default.svc.muster.internal", "127.0.0.1")
+			harness.AwaitAddresses(t, h.DNS, node+"-web.web.default.svc.muster.internal", "127.0.0.1")
 		}
 		h.Kill()
 	}
-	x.othersLease, x.emptyLease = x.admin.hostRecord(t, "web-1").Lease, x.admin.hostRecord(t, x.member.Name).Lease
-	x.host = newConfinedHost(t, "web", web+", {name: web, id: web-1-web, ports: {main: 81}}, {name: db, ports: {main: 5432}}")
-	x.host.launch(t, "--enroll-file", c.TokenFile(t, "--for=agent", "--services=web", "--role=all"))
-	x.ownLease = x.admin.await(t, ownInstance).Lease
-	x.self = dialWithCert(t, x.member, x.host.identity(t))
+	x.othersLease, x.emptyLease = x.admin.HostRecord(t, "web-1").Lease, x.admin.HostRecord(t, x.member.Name).Lease
+	x.host = harness.NewConfinedHost(t, "web",
+		web+", {name: web, id: web-1-web, ports: {main: 81}}, {name: db, ports: {main: 5432}}")
+	x.host.Launch(t, "--enroll-file", c.TokenFile(t, "--for=agent", "--services=web", "--role=all"))
+	x.ownLease = x.admin.Await(t, ownInstance).Lease
+	x.self = harness.DialWithCert(t, x.member, x.host.Identity(t))
 	return x
 }
 
 // protected describes everything that the host must not be able to change.
 func (x *hostMatrix) protected(t *testing.T) string {
-	ctx := within(t, waitTimeout)
+	ctx := harness.Within(t, harness.WaitTimeout)
 	own := []string{ownInstance, "/muster/v1/health/default/web/web-web", hostrecord.HostKey("web"), hostrecord.AddressKey("web")}
 	var text strings.Builder
 	for _, prefix := range []string{"/muster/v1", "/muster/hosts", "/muster/vanished"} {
-		r := must[*pb.RangeResponse](t)(pb.NewKVClient(x.admin).Range(ctx, &pb.RangeRequest{Key: []byte(prefix + "/"), RangeEnd: []byte(prefix + "0")}))
+		r := harness.Must[*pb.RangeResponse](t)(pb.NewKVClient(x.admin).Range(ctx,
+			&pb.RangeRequest{Key: []byte(prefix + "/"), RangeEnd: []byte(prefix + "0")}))
 		for _, kv := range slices.DeleteFunc(r.Kvs, func(kv *mvccpb.KeyValue) bool { return slices.Contains(own, string(kv.Key)) }) {
 			fmt.Fprintf(&text, "%s at %d\n", kv.Key, kv.ModRevision)
 		}
 	}
 	for _, id := range []int64{x.othersLease, x.emptyLease} {
-		r := must[*pb.LeaseTimeToLiveResponse](t)(pb.NewLeaseClient(x.admin).LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: id, Keys: true}))
+		r := harness.Must[*pb.LeaseTimeToLiveResponse](t)(pb.NewLeaseClient(x.admin).LeaseTimeToLive(ctx,
+			&pb.LeaseTimeToLiveRequest{ID: id, Keys: true}))
 		fmt.Fprintf(&text, "lease %x: %d s, %q\n", id, r.GrantedTTL, r.Keys)
 	}
-	users := must[*pb.AuthStatusResponse](t)(pb.NewAuthClient(x.admin).AuthStatus(ctx, &pb.AuthStatusRequest{}))
-	members := must[*pb.MemberListResponse](t)(pb.NewClusterClient(x.admin).MemberList(ctx, &pb.MemberListRequest{}))
-	alarms := must[*pb.AlarmResponse](t)(pb.NewMaintenanceClient(x.admin).Alarm(ctx, &pb.AlarmRequest{}))
+	users := harness.Must[*pb.AuthStatusResponse](t)(pb.NewAuthClient(x.admin).AuthStatus(ctx, &pb.AuthStatusRequest{}))
+	members := harness.Must[*pb.MemberListResponse](t)(pb.NewClusterClient(x.admin).MemberList(ctx,
+		&pb.MemberListRequest{}))
+	alarms := harness.Must[*pb.AlarmResponse](t)(pb.NewMaintenanceClient(x.admin).Alarm(ctx, &pb.AlarmRequest{}))
 	fmt.Fprintln(&text, users.Enabled, users.AuthRevision, members.Members, alarms.Alarms)
 	return text.String()
 }
@@ -151,7 +151,10 @@ func (x *hostMatrix) forbiddenCalls(t *testing.T) (calls []forbiddenCall) {
 		add("v3lockpb.Lock/Lock", "lock/lock", &v3lockpb.LockRequest{Name: []byte("/app/lock"), Lease: id})
 		add("v3electionpb.Election/Campaign", "election/campaign", &v3electionpb.CampaignRequest{Name: []byte("/app/election"), Lease: id})
 	}
-	leader := &v3electionpb.LeaderKey{Name: []byte(othersService), Key: []byte(othersInstance), Rev: x.admin.get(t, othersInstance).CreateRevision, Lease: x.ownLease}
+	leader := &v3electionpb.LeaderKey{
+		Name: []byte(othersService), Key: []byte(othersInstance),
+		Rev: x.admin.Get(t, othersInstance).CreateRevision, Lease: x.ownLease,
+	}
 	add("v3lockpb.Lock/Lock", "lock/lock", &v3lockpb.LockRequest{Name: leader.Name, Lease: x.ownLease})
 	add("v3lockpb.Lock/Unlock", "lock/unlock", &v3lockpb.UnlockRequest{Key: leader.Key})
 	add("v3electionpb.Election/Proclaim", "election/proclaim", &v3electionpb.ProclaimRequest{Leader: leader, Value: record})
@@ -159,7 +162,8 @@ func (x *hostMatrix) forbiddenCalls(t *testing.T) (calls []forbiddenCall) {
 	add("etcdserverpb.Maintenance/Alarm", "maintenance/alarm", &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE})
 	add("etcdserverpb.Auth/UserGet", "auth/user/get", &pb.AuthUserGetRequest{Name: "root"})
 	add("etcdserverpb.Auth/UserAdd", "auth/user/add", &pb.AuthUserAddRequest{Name: "new", Password: "secret"})
-	add("etcdserverpb.Cluster/MemberAdd", "cluster/member/add", &pb.MemberAddRequest{PeerURLs: []string{"https://" + freePort(t)}, IsLearner: true})
+	add("etcdserverpb.Cluster/MemberAdd", "cluster/member/add",
+		&pb.MemberAddRequest{PeerURLs: []string{"https://" + harness.FreePort(t)}, IsLearner: true})
 	return calls
 }
 
@@ -192,22 +196,11 @@ func TestNoAPILetsAHostChangeAnother(t *testing.T) {
 	}
 }
 
-func requireDenied(t *testing.T, conn grpc.ClientConnInterface, method string, request proto.Message) {
-	t.Helper()
-	if err := firstReply(within(t, waitTimeout), conn, method, request); status.Code(err) != codes.PermissionDenied {
-		t.Errorf("%s %v: got %v, want a refusal", method, request, err)
-	}
-}
-
-func isPrivileged(m access.Method) bool {
-	return m.Access == access.Admin || m.Access == access.Backup || m.Access == access.Audit
-}
-
-func requireNoAdminCalls(t *testing.T, user certUser) {
+func requireNoAdminCalls(t *testing.T, user harness.CertUser) {
 	t.Helper()
 	for _, m := range access.Methods() {
-		if isPrivileged(m) {
-			requireDenied(t, user, m.Service+"/"+m.Name, new(emptypb.Empty))
+		if harness.IsPrivileged(m) {
+			harness.RequireDenied(t, user, m.Service+"/"+m.Name, new(emptypb.Empty))
 		}
 	}
 }
@@ -218,9 +211,9 @@ func (x *hostMatrix) checkGRPC(t *testing.T, calls []forbiddenCall) {
 		"etcdserverpb.Lease/LeaseKeepAlive": &pb.LeaseKeepAliveRequest{ID: x.ownLease},
 		"v3lockpb.Lock/Lock":                &v3lockpb.LockRequest{Name: []byte("/app/own"), Lease: x.ownLease},
 		"musterpb.Presence/Hold":            presence.Hello{Lease: x.ownLease}.Message(),
-		"musterpb.Registry/Follow":          followRequest("default", "web"),
+		"musterpb.Registry/Follow":          harness.FollowRequest("default", "web"),
 	} {
-		if err := firstReply(within(t, waitTimeout), x.self, method, request); err != nil {
+		if err := harness.FirstReply(harness.Within(t, harness.WaitTimeout), x.self, method, request); err != nil {
 			t.Errorf("%s within the host's role: %v", method, err)
 		}
 	}
@@ -228,7 +221,7 @@ func (x *hostMatrix) checkGRPC(t *testing.T, calls []forbiddenCall) {
 	const appendMethod, resolveMethod = "musterpb.Sequence/Append", "musterpb.Sequence/Resolve"
 	others, values := []byte(othersService+"/web-1-"), [][]byte{[]byte(`{"node":"web"}`)}
 	// A request without a valid position would have no effect, and so need no permission to write.
-	since := &musterpb.SequencePosition{Revision: x.admin.get(t, othersInstance).ModRevision}
+	since := &musterpb.SequencePosition{Revision: x.admin.Get(t, othersInstance).ModRevision}
 	leased := &musterpb.AppendRequest{Prefix: []byte("/app/s/"), Values: values, Lease: x.othersLease, Since: since}
 	lost := &musterpb.ResolveRequest{Prefix: others, Since: since, Count: 1, Digest: make([]byte, 32)}
 	calls = append(slices.Clip(calls), []forbiddenCall{
@@ -238,20 +231,21 @@ func (x *hostMatrix) checkGRPC(t *testing.T, calls []forbiddenCall) {
 		{method: resolveMethod, request: lost},
 	}...)
 	for _, call := range calls {
-		requireDenied(t, x.self, call.method, call.request)
+		harness.RequireDenied(t, x.self, call.method, call.request)
 	}
 	requireNoAdminCalls(t, x.self)
 	for _, m := range access.Methods() {
 		tried := slices.ContainsFunc(calls, func(c forbiddenCall) bool { return c.method == m.Service+"/"+m.Name })
-		if !tried && !isPrivileged(m) && m.Access != access.Public && !slices.Contains(harmlessMethods, m.Name) {
+		if !tried && !harness.IsPrivileged(m) && m.Access != access.Public &&
+			!slices.Contains(harmlessMethods, m.Name) {
 			t.Errorf("add %s/%s to forbiddenCalls or to harmlessMethods", m.Service, m.Name)
 		}
 	}
 }
 
 // proxyAs returns a plain HTTP address whose requests reach the member with a host's certificate.
-func (x *hostMatrix) proxyAs(t *testing.T, h *confinedHost) string {
-	transport := &http.Transport{TLSClientConfig: h.identity(t)}
+func (x *hostMatrix) proxyAs(t *testing.T, h *harness.ConfinedHost) string {
+	transport := &http.Transport{TLSClientConfig: h.Identity(t)}
 	s := httptest.NewServer(&httputil.ReverseProxy{
 		Transport: transport, Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "https", Host: x.member.Client}) },
 	})
@@ -260,16 +254,17 @@ func (x *hostMatrix) proxyAs(t *testing.T, h *confinedHost) string {
 }
 
 func (*hostMatrix) checkGateway(t *testing.T, addr string, calls []forbiddenCall) {
-	mustRequest(t, "", "POST", addr+"/v3/kv/put", protojson.Format(&pb.PutRequest{Key: []byte("/app/k")}))
+	harness.MustRequest(t, "", "POST", addr+"/v3/kv/put", protojson.Format(&pb.PutRequest{Key: []byte("/app/k")}))
 	for _, call := range calls {
-		if _, answer := requestAs(t, "", "POST", addr+call.path, protojson.Format(call.request)); !strings.Contains(answer, "permission denied") {
+		_, answer := harness.RequestAs(t, "", "POST", addr+call.path, protojson.Format(call.request))
+		if !strings.Contains(answer, "permission denied") {
 			t.Errorf("%s %v: got %s, want a refusal", call.path, call.request, answer)
 		}
 	}
 }
 
 func (*hostMatrix) checkV2(t *testing.T, addr string) {
-	mustRequest(t, "", "PUT", addr+"/v2/keys/app/v2?value=x", "")
+	harness.MustRequest(t, "", "PUT", addr+"/v2/keys/app/v2?value=x", "")
 	record := "?value=" + url.QueryEscape(`{"node":"web"}`)
 	for _, route := range []string{
 		"PUT " + othersInstance + record, "PUT " + othersHealth + record + "&ttl=60", "PUT " + othersInstance + "?refresh=true&ttl=1&prevExist=true",
@@ -277,7 +272,8 @@ func (*hostMatrix) checkV2(t *testing.T, addr string) {
 		"DELETE " + othersService + "?recursive=true", "DELETE /muster?recursive=true", "PUT /muster?dir=true&ttl=1&prevExist=true",
 	} {
 		method, path, _ := strings.Cut(route, " ")
-		if code, answer := requestAs(t, "", method, addr+"/v2/keys"+path, ""); code != http.StatusUnauthorized && code != http.StatusForbidden {
+		code, answer := harness.RequestAs(t, "", method, addr+"/v2/keys"+path, "")
+		if code != http.StatusUnauthorized && code != http.StatusForbidden {
 			t.Errorf("%s: got %d %s, want a refusal", route, code, answer)
 		}
 	}
@@ -304,11 +300,12 @@ func (x *hostMatrix) tryRoutes(t *testing.T, addr string, routes []string) {
 			case strings.HasSuffix(path, "/web-1-web"):
 				body = `{"node":"web","endpoints":[{"addr":"127.0.0.1","port":1}]}`
 			}
-			code, answer := requestAs(t, "", method, addr+path, body)
+			code, answer := harness.RequestAs(t, "", method, addr+path, body)
 			if inRegistry && code != http.StatusUnauthorized && code != http.StatusForbidden && code != http.StatusConflict && !strings.HasSuffix(path, "/health") {
 				t.Errorf("%s %s: got %d %s, want a refusal", method, path, code, answer)
 			}
-			if code, _ := requestAs(t, "", method, addr+path+"?lease="+lease, body); code < 300 && strings.HasSuffix(path, "/renew") {
+			if code, _ := harness.RequestAs(t, "", method, addr+path+"?lease="+lease, body); code < 300 &&
+				strings.HasSuffix(path, "/renew") {
 				t.Errorf("%s %s has renewed the lease %s", method, path, lease)
 			}
 		}
@@ -316,29 +313,34 @@ func (x *hostMatrix) tryRoutes(t *testing.T, addr string, routes []string) {
 }
 
 func (x *hostMatrix) checkHTTP(t *testing.T, addr string) {
-	mustRequest(t, "", "POST", addr+"/v1/queues/app/items", "item")
-	x.tryRoutes(t, addr, servedRoutes(t, x.member, httpUser{url: "http://" + addr}))
+	harness.MustRequest(t, "", "POST", addr+"/v1/queues/app/items", "item")
+	x.tryRoutes(t, addr, harness.ServedRoutes(t, x.member, harness.HTTPUser{URL: "http://" + addr}))
 }
 
 // checkLocalCallers checks that the agent does not lend its identity to programs on its host.
 func (x *hostMatrix) checkLocalCallers(t *testing.T, member string, calls []forbiddenCall) {
 	h := x.host
-	x.tryRoutes(t, h.http, servedRoutes(t, x.member, httpUser{url: "http://" + member}))
-	x.tryRoutes(t, h.consul, (&stalledAgent{process: h.process}).loggedRoutes(t, "mounted Consul routes"))
+	x.tryRoutes(t, h.HTTP, harness.ServedRoutes(t, x.member, harness.HTTPUser{URL: "http://" + member}))
+	x.tryRoutes(t, h.Consul, harness.LoggedRoutes(t, h.Process, "mounted Consul routes"))
 	for _, route := range []string{
-		"POST " + h.http + "/v1/locks/local?wait=0", "GET " + h.http + "/v1/services/web", "PUT " + h.http + "/v1/nodes/web/override",
-		fmt.Sprintf("DELETE %s/v1/leases/%x", h.http, x.ownLease), "PUT " + h.consul + "/v1/kv/app/k", "GET " + h.consul + "/v1/kv/app/k",
-		"PUT " + h.consul + "/v1/agent/service/register", "POST " + h.etcd + "/v3/kv/put",
+		"POST " + h.HTTP + "/v1/locks/local?wait=0", "GET " + h.HTTP + "/v1/services/web",
+		"PUT " + h.HTTP + "/v1/nodes/web/override",
+		fmt.Sprintf("DELETE %s/v1/leases/%x", h.HTTP, x.ownLease), "PUT " + h.Consul + "/v1/kv/app/k",
+		"GET " + h.Consul + "/v1/kv/app/k",
+		"PUT " + h.Consul + "/v1/agent/service/register", "POST " + h.Etcd + "/v3/kv/put",
 	} {
 		method, target, _ := strings.Cut(route, " ")
 		body := map[string]string{
 			"override": `{"state":"drain"}`, "register": `{"name":"web"}`, "put": protojson.Format(&pb.PutRequest{Key: []byte("/app/k")}),
 		}[target[strings.LastIndex(target, "/")+1:]]
-		if code, answer := requestAs(t, "", method, target, body); code != http.StatusUnauthorized && code != http.StatusForbidden && !strings.Contains(answer, "user name is empty") {
+		code, answer := harness.RequestAs(t, "", method, target, body)
+		if code != http.StatusUnauthorized && code != http.StatusForbidden &&
+			!strings.Contains(answer, "user name is empty") {
 			t.Errorf("%s: got %d %s, want a refusal", route, code, answer)
 		}
 	}
-	conn := must[*grpc.ClientConn](t)(grpc.NewClient("passthrough:///"+h.etcd, grpc.WithTransportCredentials(insecure.NewCredentials())))
+	conn := harness.Must[*grpc.ClientConn](t)(grpc.NewClient("passthrough:///"+h.Etcd,
+		grpc.WithTransportCredentials(insecure.NewCredentials())))
 	defer conn.Close()
 	for _, call := range append(slices.Clip(calls),
 		forbiddenCall{method: "etcdserverpb.KV/Range", request: &pb.RangeRequest{Key: []byte(ownInstance), Serializable: true}},
@@ -346,25 +348,27 @@ func (x *hostMatrix) checkLocalCallers(t *testing.T, member string, calls []forb
 		forbiddenCall{method: "etcdserverpb.Lease/LeaseKeepAlive", request: &pb.LeaseKeepAliveRequest{ID: x.ownLease}},
 		forbiddenCall{method: "etcdserverpb.Maintenance/Snapshot", request: &pb.SnapshotRequest{}},
 	) {
-		if err := firstReply(within(t, waitTimeout), conn, call.method, call.request); err == nil || !strings.Contains(err.Error(), "user name is empty") {
+		err := harness.FirstReply(harness.Within(t, harness.WaitTimeout), conn, call.method, call.request)
+		if err == nil || !strings.Contains(err.Error(), "user name is empty") {
 			t.Errorf("%s %v: got %v, want a refusal of an anonymous caller", call.method, call.request, err)
 		}
 	}
 }
 
 func (x *hostMatrix) checkPeerPort(t *testing.T) {
-	for _, h := range []*confinedHost{x.host, x.others[x.member.Name]} {
-		cert, presented := h.identity(t).Certificates[0], false
+	for _, h := range []*harness.ConfinedHost{x.host, x.others[x.member.Name]} {
+		cert, presented := h.Identity(t).Certificates[0], false
 		transport := &http.Transport{TLSClientConfig: &tls.Config{
 			InsecureSkipVerify:   true, // a host does not have the peer CA
 			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { presented = true; return &cert, nil },
 		}}
-		q := must[*http.Request](t)(http.NewRequestWithContext(within(t, waitTimeout), http.MethodGet, "https://"+x.member.Peer+"/version", nil))
+		q := harness.Must[*http.Request](t)(http.NewRequestWithContext(harness.Within(t, harness.WaitTimeout),
+			http.MethodGet, "https://"+x.member.Peer+"/version", nil))
 		if r, err := transport.RoundTrip(q); err == nil {
 			r.Body.Close()
-			t.Errorf("the peer port answers %s with %s", h.node, r.Status)
+			t.Errorf("the peer port answers %s with %s", h.Node, r.Status)
 		} else if !presented {
-			t.Errorf("the connection failed before %s presented its certificate: %v", h.node, err)
+			t.Errorf("the connection failed before %s presented its certificate: %v", h.Node, err)
 		}
 		transport.CloseIdleConnections()
 	}
@@ -373,49 +377,38 @@ func (x *hostMatrix) checkPeerPort(t *testing.T) {
 // checkNames checks that hosts named like the root user or a member get an agent's permissions.
 func (x *hostMatrix) checkNames(t *testing.T) {
 	for node, h := range x.others {
-		user := dialWithCert(t, x.member, h.identity(t))
-		if me := mustRequest(t, "", "GET", x.proxyAs(t, h)+"/v1/inspect/whoami", ""); !strings.Contains(me, `"user":"agent:`+node+`"`) || !strings.Contains(me, `"root":false`) {
+		user := harness.DialWithCert(t, x.member, h.Identity(t))
+		me := harness.MustRequest(t, "", "GET", x.proxyAs(t, h)+"/v1/inspect/whoami", "")
+		if !strings.Contains(me, `"user":"agent:`+node+`"`) || !strings.Contains(me, `"root":false`) {
 			t.Errorf("%s is %s", node, me)
 		}
 		requireNoAdminCalls(t, user)
-		if user.get(t, ownInstance) == nil || user.get(t, hostrecord.HostKey(node)) == nil {
+		if user.Get(t, ownInstance) == nil || user.Get(t, hostrecord.HostKey(node)) == nil {
 			t.Errorf("%s cannot see the registry or its own record", node)
 		}
 		for _, key := range []string{hostrecord.HostKey("web"), "/muster/link/us", "/app/k"} {
-			requireDenied(t, user, "etcdserverpb.KV/Range", &pb.RangeRequest{Key: []byte(key)})
+			harness.RequireDenied(t, user, "etcdserverpb.KV/Range", &pb.RangeRequest{Key: []byte(key)})
 		}
-		requireDenied(t, user, "etcdserverpb.KV/DeleteRange", &pb.DeleteRangeRequest{Key: []byte(ownInstance)})
+		harness.RequireDenied(t, user, "etcdserverpb.KV/DeleteRange", &pb.DeleteRangeRequest{Key: []byte(ownInstance)})
 	}
 }
 
 // checkOwnServices checks that the host explains its two refused services, and serves the third.
 func (x *hostMatrix) checkOwnServices(t *testing.T) {
-	x.host.awaitStatus(t,
+	x.host.AwaitStatus(t,
 		`default/web/web-1-web is registered by another program or host, "web-1"`,
 		"default/db/web-db cannot be stored: permission denied: node web may register only web:", "--name web --services web,db")
-	awaitAddresses(t, x.host.dns, "web-web.web.default.svc.muster.internal", "127.0.0.1")
-	x.host.mustControl(t, "drain", "--wait")
-	if value := string(x.admin.get(t, ownInstance).GetValue()); !strings.Contains(value, "DRAINING") {
+	harness.AwaitAddresses(t, x.host.DNS, "web-web.web.default.svc.muster.internal", "127.0.0.1")
+	x.host.MustControl(t, "drain", "--wait")
+	if value := string(x.admin.Get(t, ownInstance).GetValue()); !strings.Contains(value, "DRAINING") {
 		t.Errorf("after a drain, the instance is %s", value)
 	}
 	const override = "/muster/v1/ovr-node/web"
-	if x.admin.get(t, override) == nil {
+	if x.admin.Get(t, override) == nil {
 		t.Error("the drain does not cover the host's other programs")
 	}
-	x.host.mustControl(t, "drain", "--cancel")
-	if kv := x.admin.get(t, override); kv != nil {
+	x.host.MustControl(t, "drain", "--cancel")
+	if kv := x.admin.Get(t, override); kv != nil {
 		t.Errorf("a cancelled drain has left %s", kv.GetValue())
 	}
-}
-
-// firstReply calls a method of any shape with one request, and returns the error of its first reply.
-func firstReply(ctx context.Context, conn grpc.ClientConnInterface, method string, request any) error {
-	stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, "/"+method)
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(stream.SendMsg(request), stream.CloseSend()); err != nil && !errors.Is(err, io.EOF) {
-		return err
-	}
-	return stream.RecvMsg(new(emptypb.Empty))
 }

@@ -1,23 +1,24 @@
-package e2e
+package agent
 
 import (
 	"testing"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
 func TestAnEnrolledAgentDrainsASidecarThatNamesNoNode(t *testing.T) {
 	t.Parallel()
-	c, h := startShop(t)
-	c.run(t, "host-group grant shop --local-role shop")
-	start(t, program.NewOutput(), h.dir, nil, muster, "registrar", "run", "--endpoints", h.etcd,
+	c, h := harness.StartShop(t)
+	c.Run(t, "host-group grant shop --local-role shop")
+	harness.Start(t, program.NewOutput(), h.Dir, nil, harness.Muster, "registrar", "run", "--endpoints", h.Etcd,
 		"--data-dir", t.TempDir(), "--name=web", "--id=beside", "--addr=10.0.0.8", "--port=80", "--drain-delay=0s")
-	awaitAddresses(t, h.dns, webName, "10.0.0.7", "10.0.0.8")
+	harness.AwaitAddresses(t, h.DNS, harness.WebName, "10.0.0.7", "10.0.0.8")
 
-	h.control(t, "drain")
-	awaitAddresses(t, h.dns, webName)
-	wantText(t, c.Ctl(t, "node", "resume", "h1"), "muster agent drain --cancel")
-	c.run(t, "node drain h1 --for 1h", "node resume h1")
-	h.control(t, "drain", "--cancel")
-	awaitAddresses(t, h.dns, webName, "10.0.0.7", "10.0.0.8")
+	h.Control(t, "drain")
+	harness.AwaitAddresses(t, h.DNS, harness.WebName)
+	harness.WantText(t, c.Ctl(t, "node", "resume", "h1"), "muster agent drain --cancel")
+	c.Run(t, "node drain h1 --for 1h", "node resume h1")
+	h.Control(t, "drain", "--cancel")
+	harness.AwaitAddresses(t, h.DNS, harness.WebName, "10.0.0.7", "10.0.0.8")
 }

@@ -1,4 +1,4 @@
-package e2e
+package agent
 
 import (
 	"errors"
@@ -10,13 +10,14 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/sdk"
 )
 
 func TestRefusalOfALocalProgramNamesTheGrant(t *testing.T) {
 	t.Parallel()
 	const grant = "host-group grant shop --local-role"
-	_, h := startShop(t)
+	_, h := harness.StartShop(t)
 	wantGrant := func(what, answer string) {
 		t.Helper()
 		if !strings.Contains(answer, grant) || strings.Contains(strings.ToLower(answer), "password") {
@@ -24,11 +25,11 @@ func TestRefusalOfALocalProgramNamesTheGrant(t *testing.T) {
 		}
 	}
 
-	calls := append(h.cachedReads(), h.writes("shop")...)
+	calls := append(cachedReads(h), writes(h, "shop")...)
 	for _, call := range append(calls,
-		localCall{"PUT", h.http + "/v1/agent/services/a", `{"name": "web", "ports": {"http": 80}}`},
-		localCall{"PUT", h.http + "/v1/services/web/instances/b", `{"endpoints": [{"addr": "10.0.0.7", "port": 80}]}`},
-		localCall{"PUT", h.consul + "/v1/agent/service/register", `{"Name": "web", "Port": 80}`},
+		localCall{"PUT", h.HTTP + "/v1/agent/services/a", `{"name": "web", "ports": {"http": 80}}`},
+		localCall{"PUT", h.HTTP + "/v1/services/web/instances/b", `{"endpoints": [{"addr": "10.0.0.7", "port": 80}]}`},
+		localCall{"PUT", h.Consul + "/v1/agent/service/register", `{"Name": "web", "Port": 80}`},
 	) {
 		_, answer := call.try(t)
 		wantGrant(call.url, answer)
@@ -41,9 +42,9 @@ func TestRefusalOfALocalProgramNamesTheGrant(t *testing.T) {
 		}
 	}
 
-	ctx := within(t, waitTimeout)
-	cfg := sdk.Config{Endpoints: []string{h.etcd}, Logger: slog.New(slog.DiscardHandler)}
-	client := must[*sdk.Client](t)(sdk.Open(ctx, cfg))
+	ctx := harness.Within(t, harness.WaitTimeout)
+	cfg := sdk.Config{Endpoints: []string{h.Etcd}, Logger: slog.New(slog.DiscardHandler)}
+	client := harness.Must[*sdk.Client](t)(sdk.Open(ctx, cfg))
 	defer client.Close()
 	failures := map[string]error{}
 	_, failures["put"] = client.Put(ctx, "shop/k", nil)
@@ -63,7 +64,7 @@ func TestRefusalOfALocalProgramNamesTheGrant(t *testing.T) {
 	}
 
 	// etcd's client recognizes this error by its message.
-	etcd := must[*clientv3.Client](t)(clientv3.New(clientv3.Config{Endpoints: []string{h.etcd}}))
+	etcd := harness.Must[*clientv3.Client](t)(clientv3.New(clientv3.Config{Endpoints: []string{h.Etcd}}))
 	defer etcd.Close()
 	if _, err := etcd.Put(ctx, "shop/k", ""); !errors.Is(err, rpctypes.ErrUserEmpty) {
 		t.Errorf("etcd's client got %v, want %v", err, rpctypes.ErrUserEmpty)

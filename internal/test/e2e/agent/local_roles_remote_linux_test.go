@@ -1,18 +1,12 @@
-package e2e
+package agent
 
 import (
 	"fmt"
 	"testing"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
-
-// listenEverywhere makes an agent serve Consul's and etcd's API on all of its host's addresses.
-func listenEverywhere(h *cluster.Host) {
-	h.Configure("MUSTER_HTTP_LISTEN=127.0.0.1:8521", "MUSTER_CONSUL_LISTEN=0.0.0.0:8500", "MUSTER_ALLOW_INSECURE=true", "MUSTER_ETCD_LISTEN=127.0.0.1:2379")
-	h.Stop()
-	h.Start()
-}
 
 // awaitAnonymous waits until each port of an agent serves or refuses a local program without
 // credentials.
@@ -20,7 +14,7 @@ func awaitAnonymous(h *cluster.Host, served bool) {
 	for _, command := range []string{
 		"curl -sS 127.0.0.1:8521/v1/services/web", "curl -sS 127.0.0.1:8500/v1/catalog/service/web", "muster ctl get /muster/v1/inst/ --prefix",
 	} {
-		want := either(served, "10.0.0.11", `authentication required\|ACL not found\|user name is empty`)
+		want := harness.Either(served, "10.0.0.11", `authentication required\|ACL not found\|user name is empty`)
 		h.Await(fmt.Sprintf("%s 2>&1 | tee /dev/stderr | grep -q '%s'", command, want))
 	}
 }
@@ -30,10 +24,10 @@ func TestRemoteCallersGetNoLocalRoles(t *testing.T) {
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		h1 := p.Host("h1")
 		p.Host("laptop").Run("muster ctl role add lookup --for metrics; muster ctl host-group grant fleet --local-role lookup")
-		listenEverywhere(h1)
+		harness.ListenEverywhere(h1)
 		awaitAnonymous(h1, true)
 		for _, from := range []*cluster.Host{h1, p.Host("h2")} {
-			requireOutput(t, from, "curl -sS 10.0.0.11:8500/v1/catalog/service/web", true, "ACL not found")
+			harness.RequireOutput(t, from, "curl -sS 10.0.0.11:8500/v1/catalog/service/web", true, "ACL not found")
 		}
 	})
 }

@@ -1,4 +1,4 @@
-package e2e
+package agent
 
 import (
 	"bufio"
@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -28,14 +29,15 @@ type localCall struct{ method, url, body string }
 // call succeeded, and returns the response's status and body.
 func (c localCall) try(t *testing.T, headers ...string) (bool, string) {
 	t.Helper()
-	q := must[*http.Request](t)(http.NewRequestWithContext(within(t, waitTimeout), c.method, "http://"+c.url, strings.NewReader(c.body)))
+	q := harness.Must[*http.Request](t)(http.NewRequestWithContext(harness.Within(t, harness.WaitTimeout), c.method,
+		"http://"+c.url, strings.NewReader(c.body)))
 	for i := 0; i < len(headers); i += 2 {
 		q.Header.Set(headers[i], headers[i+1])
 	}
 	q.Close, q.Host = true, q.Header.Get("Host")
-	r := must[*http.Response](t)(http.DefaultClient.Do(q))
+	r := harness.Must[*http.Response](t)(http.DefaultClient.Do(q))
 	defer r.Body.Close()
-	return r.StatusCode < 300, r.Status + " " + string(must[[]byte](t)(io.ReadAll(r.Body)))
+	return r.StatusCode < 300, r.Status + " " + string(harness.Must[[]byte](t)(io.ReadAll(r.Body)))
 }
 
 func requireCalls(t *testing.T, when string, allowed bool, calls []localCall, headers ...string) {
@@ -50,7 +52,7 @@ func requireCalls(t *testing.T, when string, allowed bool, calls []localCall, he
 func awaitCalls(t *testing.T, allowed bool, calls []localCall) {
 	t.Helper()
 	for _, c := range calls {
-		eventually(t, "the new decision about "+c.url, func() bool {
+		harness.Eventually(t, "the new decision about "+c.url, func() bool {
 			ok, _ := c.try(t)
 			return ok == allowed
 		})
@@ -58,92 +60,97 @@ func awaitCalls(t *testing.T, allowed bool, calls []localCall) {
 }
 
 // requirePresence checks that a local program's instance becomes suspect when it closes its request.
-func (h enrolledHost) requirePresence(t *testing.T) {
-	instance := h.http + "/v1/services/web/instances/held"
+func requirePresence(t *testing.T, h harness.EnrolledHost) {
+	instance := h.HTTP + "/v1/services/web/instances/held"
 	_, grant := localCall{"PUT", instance, `{"endpoints": [{"addr": "10.0.0.9", "port": 80}], "ttl": 600}`}.try(t)
 	_, lease, _ := strings.Cut(grant, `"lease":"`)
 	lease, _, _ = strings.Cut(lease, `"`)
 
-	conn := must[net.Conn](t)(net.Dial("tcp", h.http))
+	conn := harness.Must[net.Conn](t)(net.Dial("tcp", h.HTTP))
 	defer conn.Close()
 	_, port, _ := net.SplitHostPort(conn.LocalAddr().String())
 	fmt.Fprintf(conn, "GET /v1/leases/%s/presence?port=%s HTTP/1.1\r\nHost: localhost\r\n\r\n", lease, port)
-	r := must[*http.Response](t)(http.ReadResponse(bufio.NewReader(conn), nil))
+	r := harness.Must[*http.Response](t)(http.ReadResponse(bufio.NewReader(conn), nil))
 	line, _ := bufio.NewReader(r.Body).ReadString('\n')
 	if r.StatusCode != http.StatusOK {
 		t.Fatalf("presence: %s %s", r.Status, line)
 	}
 	conn.Close()
-	eventually(t, "the instance is suspect", func() bool {
+	harness.Eventually(t, "the instance is suspect", func() bool {
 		_, answer := localCall{"GET", instance, ""}.try(t)
 		return strings.Contains(answer, "SUSPECT")
 	})
-	requireCalls(t, "revoking", true, []localCall{{"DELETE", h.http + "/v1/leases/" + lease, ""}})
+	requireCalls(t, "revoking", true, []localCall{{"DELETE", h.HTTP + "/v1/leases/" + lease, ""}})
 }
 
 // cachedReads returns, for each port, a read that the agent can serve during an outage.
-func (h enrolledHost) cachedReads() []localCall {
+func cachedReads(h harness.EnrolledHost) []localCall {
 	return []localCall{
-		{"GET", h.http + "/v1/services/web", ""},
-		{"GET", h.consul + "/v1/health/service/web?stale", ""},
-		{"POST", h.etcd + "/v3/kv/range", protojson.Format(&pb.RangeRequest{Key: []byte("shop/k"), Serializable: true})},
+		{"GET", h.HTTP + "/v1/services/web", ""},
+		{"GET", h.Consul + "/v1/health/service/web?stale", ""},
+		{
+			"POST", h.Etcd + "/v3/kv/range",
+			protojson.Format(&pb.RangeRequest{Key: []byte("shop/k"), Serializable: true}),
+		},
 	}
 }
 
 // writes returns, for each port, a write of a key under name + "/".
-func (h enrolledHost) writes(name string) []localCall {
+func writes(h harness.EnrolledHost, name string) []localCall {
 	return []localCall{
-		{"POST", h.http + "/v1/queues/" + name + "%2Fjobs/items", "job"},
-		{"PUT", h.consul + "/v1/kv/" + name + "/k", "v"},
-		{"POST", h.etcd + "/v3/kv/put", protojson.Format(&pb.PutRequest{Key: []byte(name + "/k")})},
+		{"POST", h.HTTP + "/v1/queues/" + name + "%2Fjobs/items", "job"},
+		{"PUT", h.Consul + "/v1/kv/" + name + "/k", "v"},
+		{"POST", h.Etcd + "/v3/kv/put", protojson.Format(&pb.PutRequest{Key: []byte(name + "/k")})},
 	}
 }
 
 // secretReads returns reads of a key that only the agent itself may read.
-func (h enrolledHost) secretReads() []localCall {
+func secretReads(h harness.EnrolledHost) []localCall {
 	return []localCall{
-		{"GET", h.http + "/v1/queues/conf", ""},
-		{"GET", h.consul + "/v1/kv/conf/secret", ""},
-		{"POST", h.etcd + "/v3/kv/range", protojson.Format(&pb.RangeRequest{Key: []byte("conf/secret"), Serializable: true})},
+		{"GET", h.HTTP + "/v1/queues/conf", ""},
+		{"GET", h.Consul + "/v1/kv/conf/secret", ""},
+		{
+			"POST", h.Etcd + "/v3/kv/range",
+			protojson.Format(&pb.RangeRequest{Key: []byte("conf/secret"), Serializable: true}),
+		},
 	}
-}
-
-// startShop returns a cluster and the running host h1 in the group shop, which has no local roles
-// yet. The role shop may write shop/, and register web and pay. The agent may also read conf/.
-func startShop(t *testing.T) (*managedCluster, enrolledHost) {
-	t.Helper()
-	c := startManaged(t, 1)
-	c.run(t, "role add shop --for app --services web,pay", "role add conf --for viewer --prefix conf/ --prefix shop/",
-		"put conf/secret s", "put shop/k v", "host-group add shop --services web,db --role conf")
-	h := newEnrolledHost(t, hostWithWeb+"node-name: h1\netcd-prefixes: [shop/, conf/]\nhost-whitelist: ['*']\n")
-	h.run(t, nil, "--enroll-file", c.TokenFile(t, "--for=agent", "--group=shop"))
-	awaitAddresses(t, h.dns, webName, "10.0.0.7")
-	return c, h
 }
 
 func TestLocalProgramsHaveTheLocalRolesAndNoMore(t *testing.T) {
 	t.Parallel()
-	c, h := startShop(t)
-	granted := append(h.cachedReads(), h.writes("shop")...)
+	c, h := harness.StartShop(t)
+	granted := append(cachedReads(h), writes(h, "shop")...)
 	requireCalls(t, "by default", false, granted)
-	c.run(t, "host-group grant shop --local-role shop")
+	c.Run(t, "host-group grant shop --local-role shop")
 	awaitCalls(t, true, granted)
-	wantText(t, c.Ctl(t, "explain", "key", "shop/k"), "by local:h1@")
-	requireCalls(t, "outside the role", false, h.writes("other"))
-	requireCalls(t, "with the agent's role", false, h.secretReads())
+	harness.WantText(t, c.Ctl(t, "explain", "key", "shop/k"), "by local:h1@")
+	requireCalls(t, "outside the role", false, writes(h, "other"))
+	requireCalls(t, "with the agent's role", false, secretReads(h))
 
 	// A service needs both the role and the group.
 	for service, allowed := range map[string]bool{"web": true, "pay": false, "db": false} {
 		requireCalls(t, "registering "+service, allowed, []localCall{
-			{"PUT", h.http + "/v1/agent/services/a-" + service, `{"name": "` + service + `", "ports": {"http": 80}}`},
-			{"PUT", h.http + "/v1/services/" + service + "/instances/b", `{"node": "h1", "endpoints": [{"addr": "10.0.0.7", "port": 80}]}`},
-			{"PUT", h.consul + "/v1/agent/service/register", `{"ID": "c-` + service + `", "Name": "` + service + `", "Port": 80}`},
+			{"PUT", h.HTTP + "/v1/agent/services/a-" + service, `{"name": "` + service + `", "ports": {"http": 80}}`},
+			{
+				"PUT", h.HTTP + "/v1/services/" + service + "/instances/b",
+				`{"node": "h1", "endpoints": [{"addr": "10.0.0.7", "port": 80}]}`,
+			},
+			{
+				"PUT", h.Consul + "/v1/agent/service/register",
+				`{"ID": "c-` + service + `", "Name": "` + service + `", "Port": 80}`,
+			},
 		})
 	}
-	h.requirePresence(t)
+	requirePresence(t, h)
 	requireCalls(t, "for another host", false, []localCall{
-		{"PUT", h.http + "/v1/services/web/instances/d", `{"node": "h2", "endpoints": [{"addr": "10.0.0.8", "port": 80}]}`},
-		{"PUT", h.consul + "/v1/catalog/register", `{"Node": "rds", "Address": "10.0.9.1", "Service": {"Service": "web", "Port": 80}}`},
+		{
+			"PUT", h.HTTP + "/v1/services/web/instances/d",
+			`{"node": "h2", "endpoints": [{"addr": "10.0.0.8", "port": 80}]}`,
+		},
+		{
+			"PUT", h.Consul + "/v1/catalog/register",
+			`{"Node": "rds", "Address": "10.0.9.1", "Service": {"Service": "web", "Port": 80}}`,
+		},
 	})
 
 	for _, headers := range [][]string{
@@ -158,51 +165,60 @@ func TestLocalProgramsHaveTheLocalRolesAndNoMore(t *testing.T) {
 	} {
 		requireCalls(t, strings.Join(headers, " "), false, granted, headers...)
 	}
-	requireCalls(t, "with a wrong Consul token", false, h.writes("shop")[1:2], "X-Consul-Token", "wrong")
-	requireCalls(t, "with a wrong etcd token", false, h.writes("shop")[2:], "Grpc-Metadata-Token", "wrong")
-	proxy := httptest.NewServer(httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: h.http}))
+	requireCalls(t, "with a wrong Consul token", false, writes(h, "shop")[1:2], "X-Consul-Token", "wrong")
+	requireCalls(t, "with a wrong etcd token", false, writes(h, "shop")[2:], "Grpc-Metadata-Token", "wrong")
+	proxy := httptest.NewServer(httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: h.HTTP}))
 	defer proxy.Close()
 	requireCalls(t, "through a proxy", false, []localCall{{"GET", proxy.Listener.Addr().String() + "/v1/services/web", ""}})
 
 	// Whoever defines a check must not read through it.
-	mustRequest(t, "", "PUT", h.http+"/v1/agent/services/probe", `{"name": "web", "checks": [{"id": "spy", "http": "http://`+h.consul+`/v1/kv/shop/k"}]}`)
-	eventually(t, "the check is refused", func() bool { return strings.Contains(h.control(t, "checks"), "403") })
+	harness.MustRequest(t, "", "PUT", h.HTTP+"/v1/agent/services/probe",
+		`{"name": "web", "checks": [{"id": "spy", "http": "http://`+h.Consul+`/v1/kv/shop/k"}]}`)
+	harness.Eventually(t, "the check is refused", func() bool {
+		return strings.Contains(h.Control(t, "checks"), "403")
+	})
 
-	awaitAddresses(t, h.dns, "h1-c-web."+webName, "10.0.0.7")
+	harness.AwaitAddresses(t, h.DNS, "h1-c-web."+harness.WebName, "10.0.0.7")
 
 	// A program can still remove a service that the group has lost.
-	c.run(t, "host-group withdraw shop --services web")
-	awaitAddresses(t, h.dns, "h1-c-web."+webName)
-	requireCalls(t, "deregistering", true, []localCall{{"PUT", h.consul + "/v1/agent/service/deregister/c-web", ""}, {"DELETE", h.http + "/v1/agent/services/a-web", ""}})
+	c.Run(t, "host-group withdraw shop --services web")
+	harness.AwaitAddresses(t, h.DNS, "h1-c-web."+harness.WebName)
+	requireCalls(t, "deregistering", true, []localCall{
+		{"PUT", h.Consul + "/v1/agent/service/deregister/c-web", ""},
+		{"DELETE", h.HTTP + "/v1/agent/services/a-web", ""},
+	})
 
-	c.run(t, "host-group withdraw shop --local-role shop")
-	requireCalls(t, "after the withdrawal", false, h.writes("shop"))
+	c.Run(t, "host-group withdraw shop --local-role shop")
+	requireCalls(t, "after the withdrawal", false, writes(h, "shop"))
 	awaitCalls(t, false, granted)
-	c.run(t, "host-group grant shop --local-role shop")
+	c.Run(t, "host-group grant shop --local-role shop")
 	awaitCalls(t, true, granted)
-	c.run(t, "node revoke h1")
-	requireCalls(t, "after the revocation", false, h.writes("shop"))
+	c.Run(t, "node revoke h1")
+	requireCalls(t, "after the revocation", false, writes(h, "shop"))
 	awaitCalls(t, false, granted)
 }
 
 func TestEtcdClientsUseLocalRoles(t *testing.T) {
 	t.Parallel()
-	c, h := startShop(t)
-	c.run(t, "host-group grant shop --local-role shop")
-	awaitCalls(t, true, h.writes("shop"))
-	cl := connect(t, h.etcd)
-	events := cl.Watch(watchContext(t), "shop/w", clientv3.WithRev(get(t, cl, "shop/k").Header.Revision))
-	put(t, cl, "shop/w", "1", clientv3.WithLease(session(t, cl).Lease()))
+	c, h := harness.StartShop(t)
+	c.Run(t, "host-group grant shop --local-role shop")
+	awaitCalls(t, true, writes(h, "shop"))
+	cl := harness.Connect(t, h.Etcd)
+	events := cl.Watch(harness.WatchContext(t), "shop/w",
+		clientv3.WithRev(harness.Get(t, cl, "shop/k").Header.Revision))
+	harness.Put(t, cl, "shop/w", "1", clientv3.WithLease(harness.NewSession(t, cl).Lease()))
 	<-events
-	requireError(t, "a read with the agent's role", second(cl.Get(t.Context(), "conf/secret")), rpctypes.ErrPermissionDenied)
-	requireError(t, "an administrator's call", second(cl.UserList(t.Context())), rpctypes.ErrPermissionDenied)
+	harness.RequireError(t, "a read with the agent's role", harness.ErrorOf(cl.Get(t.Context(), "conf/secret")),
+		rpctypes.ErrPermissionDenied)
+	harness.RequireError(t, "an administrator's call", harness.ErrorOf(cl.UserList(t.Context())),
+		rpctypes.ErrPermissionDenied)
 	forged := metadata.AppendToOutgoingContext(t.Context(), "token", "local.X", "muster-local", "local.X")
 	if _, err := pb.NewKVClient(cl.ActiveConnection()).Put(forged, &pb.PutRequest{Key: []byte("shop/k")}); err == nil {
 		t.Error("a caller has chosen its own token for local roles")
 	}
-	newLaptop(t).expect(t, 0, "ran", "--endpoints="+h.etcd, "lock", "shop/lock", "--", "echo", "ran")
+	harness.NewLaptop(t).Expect(t, 0, "ran", "--endpoints="+h.Etcd, "lock", "shop/lock", "--", "echo", "ran")
 
-	c.run(t, "host-group withdraw shop --local-role shop")
+	c.Run(t, "host-group withdraw shop --local-role shop")
 	if r := <-events; r.Err() == nil {
 		t.Errorf("the watch has outlived its permission: %v", r)
 	}
@@ -210,35 +226,36 @@ func TestEtcdClientsUseLocalRoles(t *testing.T) {
 
 func TestChangingAGroupFailsNoRequest(t *testing.T) {
 	t.Parallel()
-	c, h := startShop(t)
-	c.run(t, "host-group grant shop --local-role shop")
-	awaitCalls(t, true, h.writes("shop"))
-	admin := sdkClient(t, profileTLS(t, c.Profile("default")), c.Members[0].Client)
-	changes := start(t, program.NewOutput(), "", c.Environ(), "sh", "-ec", `for i in $(seq 20); do "$0" ctl host-group grant shop --services "s$i"; done`, muster)
+	c, h := harness.StartShop(t)
+	c.Run(t, "host-group grant shop --local-role shop")
+	awaitCalls(t, true, writes(h, "shop"))
+	admin := harness.SDKClient(t, harness.ProfileTLS(t, c.Profile("default")), c.Members[0].Client)
+	changes := harness.Start(t, program.NewOutput(), "", c.Environ(), "sh", "-ec",
+		`for i in $(seq 20); do "$0" ctl host-group grant shop --services "s$i"; done`, harness.Muster)
 	for !changes.Ended() && !t.Failed() {
-		requireCalls(t, "during a change", true, h.writes("shop"))
+		requireCalls(t, "during a change", true, writes(h, "shop"))
 		if _, err := admin.Put(t.Context(), "k", nil); err != nil {
 			t.Errorf("a write with a profile: %v", err)
 		}
 	}
-	wantText(t, c.Ctl(t, "host-group", "list"), "s20")
+	harness.WantText(t, c.Ctl(t, "host-group", "list"), "s20")
 }
 
 func TestLocalRolesDuringAnOutage(t *testing.T) {
 	t.Parallel()
-	c, h := startShop(t)
+	c, h := harness.StartShop(t)
 	m := c.Members[0]
 	// Each state must outlast the cluster and a restart of the agent.
 	for _, verb := range []string{"grant", "withdraw"} {
-		c.run(t, "host-group "+verb+" shop --local-role shop")
-		awaitCalls(t, verb == "grant", h.cachedReads())
+		c.Run(t, "host-group "+verb+" shop --local-role shop")
+		awaitCalls(t, verb == "grant", cachedReads(h))
 		m.Stop(t)
 		for _, when := range []string{"during an outage", "after a restart during an outage"} {
-			requireCalls(t, when, verb == "grant", h.cachedReads())
-			requireCalls(t, when, false, h.cachedReads(), "X-Forwarded-For", "10.0.0.9")
-			requireCalls(t, when, false, h.secretReads()[2:])
-			h.stop(t)
-			h.run(t, nil)
+			requireCalls(t, when, verb == "grant", cachedReads(h))
+			requireCalls(t, when, false, cachedReads(h), "X-Forwarded-For", "10.0.0.9")
+			requireCalls(t, when, false, secretReads(h)[2:])
+			h.Stop(t)
+			h.Run(t, nil)
 		}
 		c.Launch(t, m)
 		m.AwaitReady(t)
@@ -247,34 +264,37 @@ func TestLocalRolesDuringAnOutage(t *testing.T) {
 
 func TestTheDefaultUserPrecedesLocalRoles(t *testing.T) {
 	t.Parallel()
-	c, h := startShop(t)
-	c.run(t, "host-group grant shop --local-role shop", "role add other --for app", "user add other:secret", "user grant-role other other")
-	awaitCalls(t, true, h.writes("shop"))
-	h.stop(t)
-	h.run(t, nil, "--default-user=other", "--default-password-file", writeFile(t, "password", "secret"))
-	awaitCalls(t, true, h.writes("other")[:2]) // the etcd port has no default user
-	requireCalls(t, "with a default user", false, h.writes("shop")[:2])
+	c, h := harness.StartShop(t)
+	c.Run(t, "host-group grant shop --local-role shop", "role add other --for app", "user add other:secret",
+		"user grant-role other other")
+	awaitCalls(t, true, writes(h, "shop"))
+	h.Stop(t)
+	h.Run(t, nil, "--default-user=other", "--default-password-file", harness.WriteFile(t, "password", "secret"))
+	awaitCalls(t, true, writes(h, "other")[:2]) // the etcd port has no default user
+	requireCalls(t, "with a default user", false, writes(h, "shop")[:2])
 }
 
 func TestLocalRolesKeepTheHostsConfinement(t *testing.T) {
 	t.Parallel()
 	x := startHostMatrix(t)
-	x.run(t, "host-group add all --services web --role all --local-role all", "host-group join all web")
-	h := enrolledHost{x.host.agentHost}
-	awaitCalls(t, true, h.writes("app"))
-	conn := connect(t, h.etcd).ActiveConnection()
-	requireDenied(t, conn, "etcdserverpb.Lease/LeaseRevoke", &pb.LeaseRevokeRequest{ID: x.ownLease})
-	x.ownLease = must[*pb.LeaseGrantResponse](t)(pb.NewLeaseClient(conn).LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: 3600})).ID
+	x.Run(t, "host-group add all --services web --role all --local-role all", "host-group join all web")
+	h := harness.EnrolledHost{AgentHost: x.host.AgentHost}
+	awaitCalls(t, true, writes(h, "app"))
+	conn := harness.Connect(t, h.Etcd).ActiveConnection()
+	harness.RequireDenied(t, conn, "etcdserverpb.Lease/LeaseRevoke", &pb.LeaseRevokeRequest{ID: x.ownLease})
+	x.ownLease = harness.Must[*pb.LeaseGrantResponse](t)(pb.NewLeaseClient(conn).LeaseGrant(t.Context(),
+		&pb.LeaseGrantRequest{TTL: 3600})).ID
 	// Deleting a key that is missing would need only the role.
-	must[*pb.PutResponse](t)(pb.NewKVClient(x.admin).Put(t.Context(), &pb.PutRequest{Key: []byte("/muster/v1/inst/default/db/web-db"), Value: []byte(`{"node":"web-1"}`)}))
+	harness.Must[*pb.PutResponse](t)(pb.NewKVClient(x.admin).Put(t.Context(),
+		&pb.PutRequest{Key: []byte("/muster/v1/inst/default/db/web-db"), Value: []byte(`{"node":"web-1"}`)}))
 	calls, before := x.forbiddenCalls(t), x.protected(t)
 	for _, call := range calls {
-		requireDenied(t, conn, call.method, call.request)
+		harness.RequireDenied(t, conn, call.method, call.request)
 	}
-	requireDenied(t, conn, "etcdserverpb.Maintenance/Snapshot", &pb.SnapshotRequest{})
-	x.checkGateway(t, h.etcd, calls)
-	x.tryRoutes(t, h.http, servedRoutes(t, x.member, httpUser{url: "http://" + x.proxyAs(t, x.host)}))
-	x.tryRoutes(t, h.consul, (&stalledAgent{process: h.process}).loggedRoutes(t, "mounted Consul routes"))
+	harness.RequireDenied(t, conn, "etcdserverpb.Maintenance/Snapshot", &pb.SnapshotRequest{})
+	x.checkGateway(t, h.Etcd, calls)
+	x.tryRoutes(t, h.HTTP, harness.ServedRoutes(t, x.member, harness.HTTPUser{URL: "http://" + x.proxyAs(t, x.host)}))
+	x.tryRoutes(t, h.Consul, harness.LoggedRoutes(t, h.Process, "mounted Consul routes"))
 	if after := x.protected(t); after != before {
 		t.Errorf("before:\n%safter:\n%s", before, after)
 	}
@@ -282,6 +302,6 @@ func TestLocalRolesKeepTheHostsConfinement(t *testing.T) {
 
 func TestAnEnrolledProgramAtAnAgentIsToldWhy(t *testing.T) {
 	t.Parallel()
-	c, h := startShop(t)
-	c.refuses(t, "--endpoints="+h.etcd+" get shop/k", "an agent cannot pass a certificate on")
+	c, h := harness.StartShop(t)
+	requireCtlRefuses(t, c, "--endpoints="+h.Etcd+" get shop/k", "an agent cannot pass a certificate on")
 }

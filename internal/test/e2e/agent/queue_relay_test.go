@@ -1,4 +1,4 @@
-package e2e
+package agent
 
 import (
 	"context"
@@ -14,13 +14,15 @@ import (
 
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
 )
 
 func openDispatch(t *testing.T, c *sdk.Client, prefix string) (musterpb.Queue_DispatchClient, error) {
 	t.Helper()
-	s := must[musterpb.Queue_DispatchClient](t)(musterpb.NewQueueClient(c.Conn()).Dispatch(within(t, waitTimeout)))
+	s := harness.Must[musterpb.Queue_DispatchClient](t)(
+		musterpb.NewQueueClient(c.Conn()).Dispatch(harness.Within(t, harness.WaitTimeout)))
 	_ = s.Send(wrapperspb.Bytes([]byte(prefix))) // Recv reports a failure
 	_, err := s.Recv()
 	return s, err
@@ -37,16 +39,16 @@ func dispatchPut(s musterpb.Queue_DispatchClient, seq byte) bool {
 
 func TestARelayedQueueHasOnlyItsCallersRights(t *testing.T) {
 	t.Parallel()
-	c, h := startShop(t)
-	local := sdkClient(t, nil, h.etcd)
+	c, h := harness.StartShop(t)
+	local := harness.SDKClient(t, nil, h.Etcd)
 	if _, err := openDispatch(t, local, "shop/q/"); err == nil {
 		t.Error("an anonymous caller opened a stream without local roles")
 	}
 
-	c.run(t, "host-group grant shop --local-role shop", "user add ann:secret", "user grant-role ann shop",
+	c.Run(t, "host-group grant shop --local-role shop", "user add ann:secret", "user grant-role ann shop",
 		"user add bob:secret", "user grant-role bob shop")
-	awaitCalls(t, true, h.writes("shop"))
-	ann, bob := openWatchClient(t, h.etcd, "ann", "secret"), openWatchClient(t, h.etcd, "bob", "secret")
+	awaitCalls(t, true, writes(h, "shop"))
+	ann, bob := harness.OpenWatchClient(t, h.Etcd, "ann", "secret"), harness.OpenWatchClient(t, h.Etcd, "bob", "secret")
 
 	for i, step := range []struct {
 		client                   *sdk.Client
@@ -67,13 +69,13 @@ func TestARelayedQueueHasOnlyItsCallersRights(t *testing.T) {
 		}
 
 		prefix := fmt.Sprintf("shop/q%d/", i)
-		s := must[musterpb.Queue_DispatchClient](t)(openDispatch(t, step.client, prefix))
+		s := harness.Must[musterpb.Queue_DispatchClient](t)(openDispatch(t, step.client, prefix))
 		if !dispatchPut(s, 1) {
 			t.Fatalf("%s cannot put an item", step.user)
 		}
-		wantText(t, c.Ctl(t, "explain", "key", prefix+"items/1"), "by "+step.user)
+		harness.WantText(t, c.Ctl(t, "explain", "key", prefix+"items/1"), "by "+step.user)
 
-		c.run(t, step.revocation)
+		c.Run(t, step.revocation)
 		if dispatchPut(s, 2) || c.Ctl(t, "get", prefix+"items/2") != "" {
 			t.Fatalf("an item was put after %q", step.revocation)
 		}
@@ -83,8 +85,8 @@ func TestARelayedQueueHasOnlyItsCallersRights(t *testing.T) {
 			}
 		}
 		if step.repair != "" {
-			c.run(t, step.repair)
-			awaitCalls(t, true, h.writes("shop"))
+			c.Run(t, step.repair)
+			awaitCalls(t, true, writes(h, "shop"))
 		}
 	}
 }
@@ -119,13 +121,13 @@ func (l *queueLedger) consume(ctx context.Context, t *testing.T, q *queue.Queue)
 // awaitDispatch waits for traffic on dispatch streams, and returns the index of their member.
 func awaitDispatch(t *testing.T, metricsAddrs []string) (member int) {
 	t.Helper()
-	count := func(i int) float64 { return requestsByMethod(t, metricsAddrs[i:i+1])["Dispatch"] }
+	count := func(i int) float64 { return harness.RequestsByMethod(t, metricsAddrs[i:i+1])["Dispatch"] }
 	var before []float64
 	for i := range metricsAddrs {
 		before = append(before, count(i))
 	}
 
-	eventually(t, "the agent relays dispatch streams", func() bool {
+	harness.Eventually(t, "the agent relays dispatch streams", func() bool {
 		member = (member + 1) % len(metricsAddrs)
 		return count(member) > before[member]+200
 	})
@@ -134,12 +136,12 @@ func awaitDispatch(t *testing.T, metricsAddrs []string) (member int) {
 
 func TestARelayedQueueLosesNoItemWhenTheAgentOrItsMemberIsKilled(t *testing.T) {
 	t.Parallel()
-	c, metricsAddrs := startMetered(t)
-	c.run(t, "role add shop --for app --services web", "host-group add shop --services web --local-role shop")
-	h := newEnrolledHost(t, "node-name: h1\n")
-	h.run(t, nil, "--enroll-file", c.TokenFile(t, "--for=agent", "--group=shop"))
-	awaitCalls(t, true, h.writes("shop"))
-	open := func() *queue.Queue { return queue.New(sdkClient(t, nil, h.etcd), "shop/jobs") }
+	c, metricsAddrs := harness.StartMetered(t)
+	c.Run(t, "role add shop --for app --services web", "host-group add shop --services web --local-role shop")
+	h := harness.NewEnrolledHost(t, "node-name: h1\n")
+	h.Run(t, nil, "--enroll-file", c.TokenFile(t, "--for=agent", "--group=shop"))
+	awaitCalls(t, true, writes(h, "shop"))
+	open := func() *queue.Queue { return queue.New(harness.SDKClient(t, nil, h.Etcd), "shop/jobs") }
 	from, to, plain := open(), open(), open()
 
 	var l queueLedger
@@ -161,14 +163,14 @@ func TestARelayedQueueLosesNoItemWhenTheAgentOrItsMemberIsKilled(t *testing.T) {
 
 	awaitDispatch(t, metricsAddrs)
 	h.Kill()
-	h.run(t, nil)
+	h.Run(t, nil)
 	used := awaitDispatch(t, metricsAddrs)
 	c.Members[used].Kill()
 	awaitDispatch(t, []string{metricsAddrs[(used+1)%3], metricsAddrs[(used+2)%3]})
 
 	stopProducing()
 	producers.Wait()
-	eventually(t, "the queue is empty", func() bool {
+	harness.Eventually(t, "the queue is empty", func() bool {
 		s, err := to.Stats(working)
 		return err == nil && s.Ready+s.Working+s.Delayed == 0
 	})

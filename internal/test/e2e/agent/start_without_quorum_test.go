@@ -1,4 +1,4 @@
-package e2e
+package agent
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/discovery/balance"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
@@ -20,12 +21,12 @@ import (
 
 func TestProgramsStartWithoutAQuorum(t *testing.T) {
 	t.Parallel()
-	members := cluster.New(t, muster, cluster.Loopback, 2)
+	members := cluster.New(t, harness.Muster, cluster.Loopback, 2)
 	members.StartAll(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	open := func() *sdk.Client {
-		c := must[*sdk.Client](t)(sdk.Open(ctx, sdk.Config{Endpoints: members.Endpoints()[:1]}))
+		c := harness.Must[*sdk.Client](t)(sdk.Open(ctx, sdk.Config{Endpoints: members.Endpoints()[:1]}))
 		t.Cleanup(func() { c.Close() })
 		return c
 	}
@@ -33,7 +34,7 @@ func TestProgramsStartWithoutAQuorum(t *testing.T) {
 	web := httptest.NewServer(http.NotFoundHandler())
 	defer web.Close()
 	c := open()
-	lease := must[sdk.Lease](t)(c.Grant(ctx, time.Hour))
+	lease := harness.Must[sdk.Lease](t)(c.Grant(ctx, time.Hour))
 	endpoint := registry.Endpoint{
 		Name: "http", Addr: "127.0.0.1",
 		Port: uint32(web.Listener.Addr().(*net.TCPAddr).Port),
@@ -44,8 +45,8 @@ func TestProgramsStartWithoutAQuorum(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	must[sdk.PutResult](t)(c.Put(ctx, "app/limit", []byte("7")))
-	must[sdk.PutResult](t)(c.Put(ctx, "app/invalid", []byte("x")))
+	harness.Must[sdk.PutResult](t)(c.Put(ctx, "app/limit", []byte("7")))
+	harness.Must[sdk.PutResult](t)(c.Put(ctx, "app/invalid", []byte("x")))
 	members.Members[1].Kill()
 	c = open()
 
@@ -66,17 +67,20 @@ func TestProgramsStartWithoutAQuorum(t *testing.T) {
 	}
 
 	var ages []func() time.Duration
-	keys := must[*cache.Cache](t)(cache.Open(ctx, cache.Config{Client: c, Prefix: "app/"}))
+	keys := harness.Must[*cache.Cache](t)(cache.Open(ctx, cache.Config{Client: c, Prefix: "app/"}))
 	defer keys.Close()
-	limit := must[*cache.Value[int]](t)(cache.OpenValue(ctx, cache.ValueConfig[int]{Client: c, Key: "app/limit"}))
+	limit := harness.Must[*cache.Value[int]](t)(cache.OpenValue(ctx,
+		cache.ValueConfig[int]{Client: c, Key: "app/limit"}))
 	defer limit.Close()
-	if view := must[*cache.View](t)(keys.Wait(ctx, 0)); view.Len() != 2 || limit.Get() != 7 || limit.Err() == nil {
+	view := harness.Must[*cache.View](t)(keys.Wait(ctx, 0))
+	if view.Len() != 2 || limit.Get() != 7 || limit.Err() == nil {
 		t.Errorf("got %d keys, and the limit %d with the error %v", view.Len(), limit.Get(), limit.Err())
 	}
 	for _, scope := range []catalog.Scope{catalog.FollowAll, catalog.FollowUsed} {
-		b := must[*balance.Balancer](t)(balance.Open(ctx, balance.Config{Client: c, Follow: scope}))
+		b := harness.Must[*balance.Balancer](t)(balance.Open(ctx, balance.Config{Client: c, Follow: scope}))
 		defer b.Close()
-		q := must[*http.Request](t)(http.NewRequestWithContext(ctx, http.MethodGet, "http://web.svc.muster.internal/",
+		q := harness.Must[*http.Request](t)(http.NewRequestWithContext(ctx, http.MethodGet,
+			"http://web.svc.muster.internal/",
 			nil))
 		response, err := b.Transport(nil).RoundTrip(q)
 		if err != nil {
@@ -85,7 +89,7 @@ func TestProgramsStartWithoutAQuorum(t *testing.T) {
 		response.Body.Close()
 		ages = append(ages, func() time.Duration { return b.Staleness(balance.Target{NS: "default", Service: "web"}) })
 	}
-	must[sdk.TxnResult](t)(c.Txn(ctx, sdk.Txn{Then: []sdk.Op{sdk.OpGet("app/limit", sdk.WithSerializable())}}))
+	harness.Must[sdk.TxnResult](t)(c.Txn(ctx, sdk.Txn{Then: []sdk.Op{sdk.OpGet("app/limit", sdk.WithSerializable())}}))
 
 	ages = append(ages, keys.Staleness, limit.Staleness)
 	for i, age := range ages {

@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"flag"
@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/client/rollout"
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/sdk"
@@ -23,7 +24,7 @@ var recycling = flag.Bool("recycling", false, "publish settings to a Gunicorn th
 func newReaderScript(t *testing.T, program, file string) readerScript {
 	prereq.Programs(t, program)
 	h := newScriptHost(t)
-	client := must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{h.memberURL}}))
+	client := harness.Must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{h.memberURL}}))
 	t.Cleanup(func() { client.Close() })
 	return readerScript{holdScript{h, program, "testdata/apps/" + file}, client}
 }
@@ -68,7 +69,7 @@ func TestScriptsReportOnlyNormalExitsAndOnlyOnRequest(t *testing.T) {
 			if report.Exited != c.want || (c.exits == nil && len(reports) > 0) {
 				r.Errorf("%+v: got %d reports, and %+v", c, len(reports), report)
 			}
-			must[sdk.DeleteResult](r.T)(r.client.Delete(r.Context(), configrecord.Root, sdk.WithPrefix()))
+			harness.Must[sdk.DeleteResult](r.T)(r.client.Delete(r.Context(), configrecord.Root, sdk.WithPrefix()))
 		}
 	})
 }
@@ -119,14 +120,14 @@ func TestGunicornReplacesWorkersDuringRollouts(t *testing.T) {
 	if err := os.WriteFile(config, []byte(service), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	r.start("", muster, "agent", "--config", config, "--data-dir", t.TempDir(), "--node-name=h2",
+	r.start("", harness.Muster, "agent", "--config", config, "--data-dir", t.TempDir(), "--node-name=h2",
 		"--endpoints", r.memberURL)
 	r.awaitListed(port, true)
 
 	// publish sends the requests that make Gunicorn replace its workers, and requires an answer to each.
 	web := &scriptHost{T: t, agentURL: "http://" + addr}
 	publish := func(value string) string {
-		cmd := exec.CommandContext(t.Context(), muster, "ctl", "--endpoints", r.memberURL,
+		cmd := exec.CommandContext(t.Context(), harness.Muster, "ctl", "--endpoints", r.memberURL,
 			"config", "publish", "rate", "-", "--service=web", "--allow-exits", "--pause=4s")
 		cmd.Env, cmd.Stdin = []string{"HOME=" + t.TempDir()}, strings.NewReader(value)
 		done := make(chan []byte, 1)
@@ -160,7 +161,7 @@ func TestGunicornReplacesWorkersDuringRollouts(t *testing.T) {
 	}
 
 	out := publish("0")
-	s := must[rollout.Status](t)(rollout.Read(t.Context(), r.client, "rate"))
+	s := harness.Must[rollout.Status](t)(rollout.Read(t.Context(), r.client, "rate"))
 	// Workers share the check, so it may pass again before the stage ends.
 	const veto = "Error: the instance web.default/h2-web was healthy, and "
 	vetoed := strings.Contains(out, veto+"is now critical") || strings.Contains(out, veto+"has failed repeatedly")

@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"strings"
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/sdk"
@@ -46,7 +47,7 @@ func TestPreloadedGunicornWorkersFollowTheirMaster(t *testing.T) {
 				t.Errorf("got the reports %v, want only the master's %v", after, before)
 			}
 
-			must[sdk.DeleteResult](t)(r.client.Delete(t.Context(), configrecord.OfferKey("rate")))
+			harness.Must[sdk.DeleteResult](t)(r.client.Delete(t.Context(), configrecord.OfferKey("rate")))
 			web.await("/", "rate 1", true)
 			r.put("rate", "3")
 			web.await("/", "rate 3", true)

@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"fmt"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/internal/client/rollout"
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 )
@@ -99,7 +100,7 @@ type readerScript struct {
 func forEachReaderScript(t *testing.T, test func(readerScript)) {
 	forEachHoldScript(t, func(h holdScript) {
 		h.file = strings.Replace(h.file, "hold", "reader", 1)
-		client := must[*sdk.Client](h.T)(sdk.Open(h.Context(), sdk.Config{Endpoints: []string{h.memberURL}}))
+		client := harness.Must[*sdk.Client](h.T)(sdk.Open(h.Context(), sdk.Config{Endpoints: []string{h.memberURL}}))
 		defer client.Close()
 		test(readerScript{h, client})
 	})
@@ -110,12 +111,12 @@ func (r readerScript) launch() *cluster.Daemon {
 }
 
 func (r readerScript) put(key, value string) int64 {
-	return must[sdk.PutResult](r.T)(r.client.Put(r.Context(), key, []byte(value))).Header.Revision
+	return harness.Must[sdk.PutResult](r.T)(r.client.Put(r.Context(), key, []byte(value))).Header.Revision
 }
 
 // offer replaces the offer with one that admits every reader, and returns its revision.
 func (r readerScript) offer(value string, edit func(*configrecord.Offer)) int64 {
-	s := must[rollout.Status](r.T)(rollout.Read(r.Context(), r.client, "rate"))
+	s := harness.Must[rollout.Status](r.T)(rollout.Read(r.Context(), r.client, "rate"))
 	o := configrecord.Offer{
 		Version: configrecord.Version, Value: []byte(value),
 		Cluster: s.Cluster, Base: s.Stored.Revision, Admit: 1 << 30, Ask: 1 << 30,
@@ -130,7 +131,7 @@ func (r readerScript) offer(value string, edit func(*configrecord.Offer)) int64 
 }
 
 func (r readerScript) reports() []sdk.KV {
-	return must[sdk.GetResult](r.T)(r.client.Get(r.Context(), configrecord.Reports, sdk.WithPrefix())).KVs
+	return harness.Must[sdk.GetResult](r.T)(r.client.Get(r.Context(), configrecord.Reports, sdk.WithPrefix())).KVs
 }
 
 // awaitReport waits for a report with the given revisions, and returns it.
@@ -170,7 +171,7 @@ func TestScriptsUseOnlyValidOffers(t *testing.T) {
 		} {
 			offered := r.offer("2", nil)
 			r.awaitReport(offered, offered)
-			record := must[sdk.GetResult](r.T)(r.client.Get(r.Context(), key)).KVs[0].Value
+			record := harness.Must[sdk.GetResult](r.T)(r.client.Get(r.Context(), key)).KVs[0].Value
 			r.put(key, strings.TrimSuffix(string(record), "}")+","+field+"}")
 			r.awaitReport(stored, 0)
 		}

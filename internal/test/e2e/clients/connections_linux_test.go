@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"bytes"
@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
@@ -108,27 +109,30 @@ func forEachCallScript(t *testing.T, schemes []string, test func(c callScript, l
 
 func startCallScript(t *testing.T, scheme string, command ...string) callScript {
 	c := callScript{T: t, countingRelay: new(countingRelay)}
-	c.member = cluster.NewServer(t, muster, cluster.Loopback, "m1")
+	c.member = cluster.NewServer(t, harness.Muster, cluster.Loopback, "m1")
 	c.member.Start(t)
 	listen := func(network, addr string) net.Listener {
-		lis := must[net.Listener](t)(net.Listen(network, addr))
+		lis := harness.Must[net.Listener](t)(net.Listen(network, addr))
 		t.Cleanup(func() { lis.Close() })
 		return lis
 	}
 
 	h := &scriptHost{T: t}
-	h.env = []string{"PYTHONDONTWRITEBYTECODE=1", "PYTHONPATH=" + must[string](t)(filepath.Abs("../../../sdk/python"))}
+	h.env = []string{
+		"PYTHONDONTWRITEBYTECODE=1", "PYTHONPATH=" + harness.Must[string](t)(filepath.Abs("../../../../sdk/python")),
+	}
 	lis := listen("tcp", "127.0.0.1:0")
 	url := scheme + "://" + lis.Addr().String()
 	switch scheme {
 	case "https":
 		pki := cluster.NewPKI(t, "m1")
 		cert, key := pki.Path("m1", "server.crt"), pki.Path("m1", "server.key")
-		pair := must[tls.Certificate](t)(tls.LoadX509KeyPair(cert, key))
+		pair := harness.Must[tls.Certificate](t)(tls.LoadX509KeyPair(cert, key))
 		lis = tls.NewListener(lis, &tls.Config{Certificates: []tls.Certificate{pair}})
 		h.env = append(h.env, "MUSTERCTL_CACERT="+pki.Path("ca.crt"))
 	case "unix":
-		dir := must[string](t)(os.MkdirTemp("", "")) //nolint:usetesting // a test's name may be too long for a socket
+		dir := harness.Must[string](t)(os.MkdirTemp("",
+			"")) //nolint:usetesting // a test's name may be too long for a socket
 		t.Cleanup(func() { os.RemoveAll(dir) })
 		lis, url = listen("unix", dir+"/http"), "unix:"+dir+"/http"
 	}
@@ -139,7 +143,7 @@ func startCallScript(t *testing.T, scheme string, command ...string) callScript 
 	if err := control.SetDeadline(time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)
 	}
-	c.control = must[net.Conn](t)(control.Accept())
+	c.control = harness.Must[net.Conn](t)(control.Accept())
 	t.Cleanup(func() { c.control.Close() })
 	return c
 }
@@ -151,7 +155,7 @@ func (c callScript) call(name string, count int) int {
 	if err := c.control.SetDeadline(time.Now().Add(time.Minute)); err != nil {
 		c.Fatal(err)
 	}
-	must[int](c.T)(fmt.Fprintln(c.control, name, count))
+	harness.Must[int](c.T)(fmt.Fprintln(c.control, name, count))
 	if _, err := c.control.Read(make([]byte, 1)); err != nil {
 		c.Fatalf("%s failed: %v", name, err)
 	}
@@ -161,11 +165,11 @@ func (c callScript) call(name string, count int) int {
 // post returns the member's response to a request.
 func (c callScript) post(path, body string) string {
 	url, content := c.member.URL(c.member.Client)+path, strings.NewReader(body)
-	request := must[*http.Request](c.T)(http.NewRequestWithContext(c.Context(), http.MethodPost, url, content))
+	request := harness.Must[*http.Request](c.T)(http.NewRequestWithContext(c.Context(), http.MethodPost, url, content))
 	request.Close = true
-	response := must[*http.Response](c.T)(http.DefaultClient.Do(request))
+	response := harness.Must[*http.Response](c.T)(http.DefaultClient.Do(request))
 	defer response.Body.Close()
-	return string(must[[]byte](c.T)(io.ReadAll(response.Body)))
+	return string(harness.Must[[]byte](c.T)(io.ReadAll(response.Body)))
 }
 
 func TestScriptsReuseConnections(t *testing.T) {

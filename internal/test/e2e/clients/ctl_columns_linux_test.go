@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"bytes"
@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -43,12 +44,13 @@ func TestListsAreColumnsOnlyInInteractiveUse(t *testing.T) {
 	t.Parallel()
 	bin := t.TempDir()
 	for _, name := range []string{"muster", "etcdctl"} {
-		if err := os.Symlink(muster, filepath.Join(bin, name)); err != nil {
+		if err := os.Symlink(harness.Muster, filepath.Join(bin, name)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	env := []string{
-		"MUSTERCTL_ENDPOINTS=" + startCluster(t, 1).Members[0].Client, "PATH=" + bin + ":/usr/bin:/bin", "HOME=" + bin,
+		"MUSTERCTL_ENDPOINTS=" + harness.StartCluster(t, 1).Members[0].Client,
+		"PATH=" + bin + ":/usr/bin:/bin", "HOME=" + bin,
 	}
 	typed := func(line string) string { return "set -m; " + line + "; exit" }
 
@@ -76,8 +78,8 @@ func TestListsAreColumnsOnlyInInteractiveUse(t *testing.T) {
 	}
 
 	const record = `{"ns":"default","svc":"api","id":"a","node":"h1","endpoints":[{"addr":"10.0.0.1","port":80}]}`
-	runProgram(t, env, "", muster, "ctl", "put", "/muster/v1/inst/default/api/a", record)
-	runProgram(t, env, "", muster, "ctl", "queue", "put", "mail", strings.Repeat("x", 100))
+	harness.RunProgram(t, env, "", harness.Muster, "ctl", "put", "/muster/v1/inst/default/api/a", record)
+	harness.RunProgram(t, env, "", harness.Muster, "ctl", "queue", "put", "mail", strings.Repeat("x", 100))
 	const (
 		list     = "muster ctl service list"
 		plain    = "default, api, 1, 1\n"
@@ -107,7 +109,7 @@ func TestListsAreColumnsOnlyInInteractiveUse(t *testing.T) {
 	if lines := strings.Split(stdout, "\n"); len(lines) < 2 || len(lines[len(lines)-2]) != 60 {
 		t.Errorf("a long value is not shortened to the terminal's width:\n%s", stdout)
 	}
-	members := runProgram(t, env, "", muster, "ctl", "member", "list").stdout
+	members := harness.RunProgram(t, env, "", harness.Muster, "ctl", "member", "list").Stdout
 	if stdout, stderr := runSession(t, env, typed("muster ctl member list")); stdout != members || stderr != "" {
 		t.Errorf("a list of etcdctl's: got %q and %q, want %q", stdout, stderr, members)
 	}

@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"fmt"
@@ -16,6 +16,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -29,10 +30,10 @@ type exampleRig struct {
 	http           string // the HTTP address of a member or the agent
 	admin          *clientv3.Client
 
-	down     bool       // the cluster has no quorum
-	services []*process // processes that must run until the test stops them
-	balancer *process
-	readers  []*process // the readers of the published setting
+	down     bool               // the cluster has no quorum
+	services []*harness.Process // processes that must run until the test stops them
+	balancer *harness.Process
+	readers  []*harness.Process // the readers of the published setting
 	names    int
 	totalDir string // where the HTTP workers keep their total
 	total    int    // the expected sum of the HTTP workers' items
@@ -88,48 +89,48 @@ func (r *exampleRig) unique(kind string) string {
 	return fmt.Sprintf("%s-%03d", kind, r.names)
 }
 
-func (r *exampleRig) command(example string, args ...string) *process {
+func (r *exampleRig) command(example string, args ...string) *harness.Process {
 	args = append([]string{"--endpoints", r.endpoints}, args...)
-	p := start(r.t, program.NewOutput(), "", nil, filepath.Join(r.bin, example), args...)
-	r.t.Cleanup(func() { requireNoTrace(r.t, example, p.Log()) })
+	p := harness.Start(r.t, program.NewOutput(), "", nil, filepath.Join(r.bin, example), args...)
+	r.t.Cleanup(func() { harness.RequireNoTrace(r.t, example, p.Log()) })
 	return p
 }
 
-func (r *exampleRig) service(example string, args ...string) *process {
+func (r *exampleRig) service(example string, args ...string) *harness.Process {
 	p := r.command(example, args...)
 	r.services = append(r.services, p)
 	return p
 }
 
-func (r *exampleRig) requireSuccess(p *process) {
+func (r *exampleRig) requireSuccess(p *harness.Process) {
 	r.t.Helper()
 	if state := p.Wait(r.t, recoveryTime); !state.Success() {
-		r.t.Errorf("%v ended with %v:\n%s", p.Cmd.Args, state, tail(p.Log()))
+		r.t.Errorf("%v ended with %v:\n%s", p.Cmd.Args, state, harness.Tail(p.Log()))
 	}
 }
 
 // await waits until the function met returns true. The test fails if one of the processes exits
 // first.
-func (r *exampleRig) await(what string, met func() bool, processes ...*process) {
+func (r *exampleRig) await(what string, met func() bool, processes ...*harness.Process) {
 	r.t.Helper()
-	for deadline := time.Now().Add(recoveryTime); ; pause(50 * time.Millisecond) {
-		ended := slices.ContainsFunc(processes, (*process).Ended)
+	for deadline := time.Now().Add(recoveryTime); ; harness.Pause(50 * time.Millisecond) {
+		ended := slices.ContainsFunc(processes, (*harness.Process).Ended)
 		if !ended && met() {
 			return
 		}
 		if ended || time.Now().After(deadline) {
 			r.t.Errorf("timed out waiting for %s", what)
 			for _, p := range processes {
-				r.t.Logf("%v (ended: %v):\n%s", p.Cmd.Args, p.Ended(), tail(p.Log()))
+				r.t.Logf("%v (ended: %v):\n%s", p.Cmd.Args, p.Ended(), harness.Tail(p.Log()))
 			}
 			return
 		}
 	}
 }
 
-// awaitOutput calls the function trigger, unless it is nil. It then waits until one of the
+// AwaitOutput calls the function trigger, unless it is nil. It then waits until one of the
 // processes prints a new occurrence of the given text.
-func (r *exampleRig) awaitOutput(text string, trigger func(), processes ...*process) {
+func (r *exampleRig) awaitOutput(text string, trigger func(), processes ...*harness.Process) {
 	r.t.Helper()
 	count := func() (n int) {
 		for _, p := range processes {
@@ -145,7 +146,7 @@ func (r *exampleRig) awaitOutput(text string, trigger func(), processes ...*proc
 }
 
 func (r *exampleRig) balance() exampleCheck {
-	addr := freePort(r.t)
+	addr := harness.FreePort(r.t)
 	server := r.service("balance", "--serve", addr)
 	if r.balancer == nil {
 		r.await("the registration", func() bool { return strings.Contains(server.Log(), "is registered") }, server)
@@ -154,9 +155,10 @@ func (r *exampleRig) balance() exampleCheck {
 	failures := regexp.MustCompile(`.*, [1-9]\d* failed`)
 	return func() {
 		r.await("the registration of "+addr, func() bool {
-			found := runProgram(r.t, nil, "", muster, "ctl", "--endpoints", r.admin.Endpoints()[0], "service", "show", "hello")
+			found := harness.RunProgram(r.t, nil, "", harness.Muster, "ctl", "--endpoints",
+				r.admin.Endpoints()[0], "service", "show", "hello")
 			_, port, _ := strings.Cut(addr, ":")
-			return strings.Contains(found.stdout, port)
+			return strings.Contains(found.Stdout, port)
 		}, server)
 		r.awaitOutput(addr+":", nil, r.balancer, server)
 		if line := failures.FindString(r.balancer.Log()); line != "" {
@@ -170,7 +172,7 @@ func (r *exampleRig) config() exampleCheck {
 	p := r.service("config", "--prefix", prefix)
 	return func() {
 		greeting := r.unique("hello")
-		r.awaitOutput("Greeting:"+greeting, func() { put(r.t, r.admin, prefix+"greeting", greeting) }, p)
+		r.awaitOutput("Greeting:"+greeting, func() { harness.Put(r.t, r.admin, prefix+"greeting", greeting) }, p)
 	}
 }
 
@@ -184,7 +186,8 @@ func (r *exampleRig) election() exampleCheck {
 	name := r.unique("election")
 	a, b := r.service("election", "--name", name, "--id", "a"), r.service("election", "--name", name, "--id", "b")
 	return func() {
-		r.await("two candidates", func() bool { return len(get(r.t, r.admin, name+"/", clientv3.WithPrefix()).Kvs) == 2 }, a, b)
+		r.await("two candidates",
+			func() bool { return len(harness.Get(r.t, r.admin, name+"/", clientv3.WithPrefix()).Kvs) == 2 }, a, b)
 		r.awaitOutput("working", nil, a, b)
 	}
 }
@@ -199,7 +202,7 @@ func (r *exampleRig) monitor() exampleCheck {
 	p := r.service("monitor", "--name", name, "--join", "resident")
 	return func() {
 		guest := r.unique("guest")
-		var visitor *process
+		var visitor *harness.Process
 		r.awaitOutput(guest+" has joined", func() { visitor = r.command("monitor", "--name", name, "--join", guest) }, p)
 		r.awaitOutput(guest+" has left", func() { visitor.Signal(r.t, syscall.SIGTERM) }, p)
 		r.requireSuccess(visitor)
@@ -221,7 +224,7 @@ func (r *exampleRig) workers() exampleCheck {
 
 // fencing starts a lock holder and a second client that waits for the lock.
 func (r *exampleRig) fencing() exampleCheck {
-	addr := freePort(r.t)
+	addr := harness.FreePort(r.t)
 	resource := r.command("fencing", "--serve", addr)
 	holder := r.command("fencing", "--write", "http://"+addr, "--think", "3s")
 	if !r.down {
@@ -240,7 +243,7 @@ func (r *exampleRig) fencing() exampleCheck {
 func (r *exampleRig) rolling() exampleCheck {
 	var healthy atomic.Bool
 	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.WriteHeader(either(healthy.Load(), http.StatusOK, http.StatusServiceUnavailable))
+		w.WriteHeader(harness.Either(healthy.Load(), http.StatusOK, http.StatusServiceUnavailable))
 	}))
 	r.t.Cleanup(service.Close)
 	args := []string{"--name", r.unique("rolling"), "--at-most", "1", "--healthy", service.URL, "--", "echo", "restarted"}
@@ -250,7 +253,7 @@ func (r *exampleRig) rolling() exampleCheck {
 	}
 	return func() {
 		healthy.Store(true)
-		for _, host := range []*process{a, b} {
+		for _, host := range []*harness.Process{a, b} {
 			r.requireSuccess(host)
 			if !strings.Contains(host.Log(), "restarted") {
 				r.t.Errorf("a host succeeded without a restart:\n%s", host.Log())

@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
@@ -24,25 +25,28 @@ func (r *exampleRig) httpRecipes() exampleCheck {
 		}
 	}
 	if !r.down {
-		client := must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: strings.Split(r.endpoints, ",")}))
+		client := harness.Must[*sdk.Client](t)(sdk.Open(t.Context(),
+			sdk.Config{Endpoints: strings.Split(r.endpoints, ",")}))
 		defer client.Close()
 		for i := range 30 {
 			item := queue.Message{Value: fmt.Append(nil, i+1), Delay: time.Duration(i) * 200 * time.Millisecond}
-			must[[]string](t)(queue.New(client, "numbers").Put(t.Context(), item))
+			harness.Must[[]string](t)(queue.New(client, "numbers").Put(t.Context(), item))
 			r.total += i + 1
 		}
 	}
-	scripts := must[string](t)(filepath.Abs("../../../examples/http-recipes"))
-	workers := []*process{
-		start(t, program.NewOutput(), r.totalDir, nil, "python3", filepath.Join(scripts, "worker.py"), "http://"+r.http),
-		start(t, program.NewOutput(), r.totalDir, nil, "sh", filepath.Join(scripts, "worker.sh"), "http://"+r.http),
+	scripts := harness.Must[string](t)(filepath.Abs("../../../../examples/http-recipes"))
+	workers := []*harness.Process{
+		harness.Start(t, program.NewOutput(), r.totalDir, nil, "python3",
+			filepath.Join(scripts, "worker.py"), "http://"+r.http),
+		harness.Start(t, program.NewOutput(), r.totalDir, nil, "sh",
+			filepath.Join(scripts, "worker.sh"), "http://"+r.http),
 	}
 	return func() {
 		for _, p := range workers {
 			// Allow twice the usual recovery time. If the reply to a lock request was lost, the
 			// lock can stay held even after the claimed item's lease has expired.
 			if state := p.Wait(t, 2*recoveryTime); !state.Success() {
-				t.Errorf("%v ended with %v:\n%s", p.Cmd.Args, state, tail(p.Log()))
+				t.Errorf("%v ended with %v:\n%s", p.Cmd.Args, state, harness.Tail(p.Log()))
 			}
 		}
 		if got, _ := os.ReadFile(filepath.Join(r.totalDir, "total")); string(got) != fmt.Sprintln(r.total) {

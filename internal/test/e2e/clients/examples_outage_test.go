@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"flag"
@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
@@ -29,12 +30,15 @@ func TestExamplesSurviveAnOutageARollingRestartAndARestore(t *testing.T) {
 	for _, route := range []string{"directly", "through an agent"} {
 		t.Run(route, func(t *testing.T) {
 			t.Parallel()
-			c := startCluster(t, 3)
-			r := &exampleRig{t: t, bin: bin, endpoints: strings.Join(c.Endpoints(), ","), admin: connect(t, c.Endpoints()...)}
+			c := harness.StartCluster(t, 3)
+			r := &exampleRig{
+				t: t, bin: bin, endpoints: strings.Join(c.Endpoints(), ","),
+				admin: harness.Connect(t, c.Endpoints()...),
+			}
 			r.http = c.Members[0].Client
 			if route != "directly" {
-				agent := startClientAgent(t, c)
-				r.endpoints, r.http = agent.etcd, agent.http
+				agent := harness.StartClientAgent(t, c)
+				r.endpoints, r.http = agent.Etcd, agent.HTTP
 			}
 			checks := r.launch(exampleServices)
 			r.verify("the start", checks)
@@ -50,11 +54,11 @@ func TestExamplesSurviveAnOutageARollingRestartAndARestore(t *testing.T) {
 					r.down = true
 					checks = append(checks, r.launch(exampleServices)...)
 					commands := r.launch(exampleCommands)
-					pause(outageTime / 2)
+					harness.Pause(outageTime / 2)
 					c.Members[2].Kill()
-					pause(outageTime / 2)
+					harness.Pause(outageTime / 2)
 					r.down = false
-					relaunch(t, c)
+					harness.Relaunch(t, c)
 					return commands
 				}},
 				{"the rolling restart", func() []exampleCheck {
@@ -65,7 +69,7 @@ func TestExamplesSurviveAnOutageARollingRestartAndARestore(t *testing.T) {
 					}
 					return nil
 				}},
-				{"the restore", func() []exampleCheck { restoreCluster(t, c); return nil }},
+				{"the restore", func() []exampleCheck { harness.RestoreCluster(t, c); return nil }},
 			} {
 				commands := r.launch(exampleCommands)
 				commands = append(commands, event.run()...)
@@ -93,7 +97,7 @@ func TestEveryExampleHasACheck(t *testing.T) {
 // goExamples returns the directories of the examples that are written in Go.
 func goExamples(t *testing.T) (dirs []string) {
 	t.Helper()
-	for _, file := range must[[]string](t)(filepath.Glob("../../../examples/*/main.go")) {
+	for _, file := range harness.Must[[]string](t)(filepath.Glob("../../../../examples/*/main.go")) {
 		dirs = append(dirs, filepath.Dir(file))
 	}
 	if len(dirs) == 0 {
@@ -106,7 +110,7 @@ func goExamples(t *testing.T) (dirs []string) {
 // builds them, and returns the directory of the binaries.
 func buildExamples(t *testing.T) string {
 	t.Helper()
-	root, module, bin := must[string](t)(filepath.Abs("../../..")), t.TempDir(), t.TempDir()
+	root, module, bin := harness.Must[string](t)(filepath.Abs("../../../..")), t.TempDir(), t.TempDir()
 	for _, dir := range goExamples(t) {
 		if err := os.CopyFS(filepath.Join(module, filepath.Base(dir)), os.DirFS(dir)); err != nil {
 			t.Fatal(err)
@@ -125,30 +129,4 @@ func buildExamples(t *testing.T) string {
 		}
 	}
 	return bin
-}
-
-func relaunch(t *testing.T, c *Cluster) {
-	t.Helper()
-	c.StartAll(t)
-}
-
-// restoreCluster takes a backup and, a little later, restores all members from it.
-func restoreCluster(t *testing.T, c *Cluster) {
-	t.Helper()
-	snapshot := func(args ...string) {
-		t.Helper()
-		if r := runProgram(t, nil, "", muster, append([]string{"ctl", "--endpoints", c.Members[0].Client, "snapshot"}, args...)...); r.code != 0 {
-			t.Fatalf("muster ctl snapshot %v: %s", args, r.stderr)
-		}
-	}
-	file := filepath.Join(t.TempDir(), "backup.db")
-	snapshot("save", file)
-	for _, m := range c.Members {
-		m.Dir += "-restored"
-		snapshot("restore", file, "--data-dir", m.Dir, "--name", m.Name, m.Args[0], "--initial-advertise-peer-urls", m.URL(m.Peer))
-	}
-	for _, m := range c.Members {
-		m.Kill()
-	}
-	relaunch(t, c)
 }

@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"fmt"
@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -16,41 +17,42 @@ const publishedKey = "app/limits"
 func (r *exampleRig) publish() exampleCheck {
 	t := r.t
 	if len(r.readers) == 0 {
-		put(t, r.admin, publishedKey, `{"rate": 1}`)
+		harness.Put(t, r.admin, publishedKey, `{"rate": 1}`)
 	}
 	env := []string{"MUSTER_ENDPOINTS=" + r.endpoints}
-	reader := start(t, program.NewOutput(), "", env, filepath.Join(r.bin, "publish"))
-	t.Cleanup(func() { requireNoTrace(t, "publish", reader.Log()) })
+	reader := harness.Start(t, program.NewOutput(), "", env, filepath.Join(r.bin, "publish"))
+	t.Cleanup(func() { harness.RequireNoTrace(t, "publish", reader.Log()) })
 	r.services, r.readers = append(r.services, reader), append(r.readers, reader)
 
 	jobEnv := []string{
-		"PATH=" + filepath.Dir(muster) + string(filepath.ListSeparator) + os.Getenv("PATH"),
+		"PATH=" + filepath.Dir(harness.Muster) + string(filepath.ListSeparator) + os.Getenv("PATH"),
 		"MUSTERCTL_ENDPOINTS=" + strings.Join(r.admin.Endpoints(), ","),
 	}
-	script := must[string](t)(filepath.Abs("../../../examples/publish/publish.sh"))
-	runJob := func(rate int) result {
-		return runProgram(t, jobEnv, fmt.Sprintf(`{"rate": %d}`, rate), script, publishedKey, "-", "--pause", "100ms")
+	script := harness.Must[string](t)(filepath.Abs("../../../../examples/publish/publish.sh"))
+	runJob := func(rate int) harness.Result {
+		return harness.RunProgram(t, jobEnv, fmt.Sprintf(`{"rate": %d}`, rate), script,
+			publishedKey, "-", "--pause", "100ms")
 	}
 
 	return func() {
 		r.await("a report from each reader", func() bool {
-			status := runProgram(t, jobEnv, "", muster, "ctl", "config", "status", publishedKey).stdout
+			status := harness.RunProgram(t, jobEnv, "", harness.Muster, "ctl", "config", "status", publishedKey).Stdout
 			return strings.Contains(status, fmt.Sprintf("has %d reader", len(r.readers))) &&
 				strings.Count(status, ": stored value") == len(r.readers)
 		}, r.readers...)
 
-		if job := runJob(0); job.code != 1 || !strings.Contains(job.stderr, "the rate must be positive") {
-			t.Errorf("publishing a bad value: exit code %d, want a refusal:\n%s", job.code, job.stderr)
+		if job := runJob(0); job.Code != 1 || !strings.Contains(job.Stderr, "the rate must be positive") {
+			t.Errorf("publishing a bad value: exit code %d, want a refusal:\n%s", job.Code, job.Stderr)
 		}
 
 		r.names++
 		rate := r.names
-		if job := runJob(rate); job.code != 0 {
-			t.Errorf("publishing a good value: exit code %d:\n%s", job.code, job.stderr)
+		if job := runJob(rate); job.Code != 0 {
+			t.Errorf("publishing a good value: exit code %d:\n%s", job.Code, job.Stderr)
 		}
 		for _, p := range r.readers {
 			if !strings.Contains(p.Log(), fmt.Sprintln("the rate is", rate)) {
-				t.Errorf("a reader does not use the rate %d:\n%s", rate, tail(p.Log()))
+				t.Errorf("a reader does not use the rate %d:\n%s", rate, harness.Tail(p.Log()))
 			}
 		}
 	}

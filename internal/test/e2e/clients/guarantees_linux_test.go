@@ -1,6 +1,7 @@
-package e2e
+package clients
 
 import (
+	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -12,9 +13,12 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
+
+var faultsFor = flag.Duration("recipes", 0, "if not 0, prolong the faults (make recipes-chaos)")
 
 // TestClientsGiveTheSameGuarantees runs a program in each language on h2, with local roles and default
 // settings. With -recipes, the faults last as long as the manual allows. Each program has four roles, and
@@ -74,10 +78,10 @@ type clients struct {
 }
 
 func newClients(t *testing.T, p *cluster.Production) *clients {
-	apps := must[string](t)(filepath.Abs("testdata/apps"))
-	library := must[string](t)(filepath.Abs("../../../sdk/python"))
+	apps := harness.Must[string](t)(filepath.Abs("testdata/apps"))
+	library := harness.Must[string](t)(filepath.Abs("../../../../sdk/python"))
 	c := &clients{T: t, p: p, host: p.Host("h2"), running: map[string][]*cluster.Daemon{}, commands: map[string]string{
-		"go":     fmt.Sprintf("%s=1 %q", goClientEnv, must[string](t)(os.Executable())),
+		"go":     fmt.Sprintf("%s=1 %q", goClientEnv, harness.Must[string](t)(os.Executable())),
 		"shell":  fmt.Sprintf("sh %q/app.sh", apps),
 		"python": fmt.Sprintf("PYTHONPATH=%q python3 -B %q/app.py", library, apps),
 		"node":   fmt.Sprintf("node --expose-gc %q/app.mjs", apps),
@@ -139,7 +143,7 @@ func (c *clients) await(role, text string, n int) {
 	defer func() {
 		for language := range c.commands {
 			if c.Failed() {
-				c.Logf("%s.%s ends with:\n%s", language, role, tail(c.log(language, role)))
+				c.Logf("%s.%s ends with:\n%s", language, role, harness.Tail(c.log(language, role)))
 			}
 		}
 	}()
@@ -160,7 +164,7 @@ func (c *clients) put(item string) {
 
 // lengthen prolongs a fault in the long version of the test.
 func (c *clients) lengthen(d time.Duration) {
-	if *recipesFor > 0 {
+	if *faultsFor > 0 {
 		retry.Sleep(c.Context(), d)
 	}
 }
@@ -189,7 +193,7 @@ func (c *clients) checkAllRoles() {
 		})
 		var tokens []int
 		for line := range strings.FieldsSeq(c.log(language, "lock")) {
-			tokens = append(tokens, must[int](c.T)(strconv.Atoi(line)))
+			tokens = append(tokens, harness.Must[int](c.T)(strconv.Atoi(line)))
 		}
 		if !slices.IsSorted(tokens) {
 			c.Fatalf("%s: the lock had two holders: %v", language, tokens)
@@ -318,7 +322,7 @@ func (c *clients) followTopic() {
 
 func (c *clients) compact() {
 	c.p.Host("laptop").Await(`muster ctl compaction "$(muster ctl put other 1 -w json | jq .header.revision)"`)
-	if *recipesFor > 0 {
+	if *faultsFor > 0 {
 		c.lengthen(35 * time.Second) // an idle watch asks for the revision every 30 s
 		c.host.Stop()
 		c.host.Start()

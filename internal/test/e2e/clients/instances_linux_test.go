@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"slices"
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 )
@@ -25,7 +26,7 @@ func TestScriptsNameTheirOwnInstancesAndTheirSidecars(t *testing.T) {
 
 		r.put("rate", "1")
 		r.env = append(r.env, "MUSTER_KEYS="+r.memberURL)
-		r.start(r.agentURL, muster, "registrar", "run", "--endpoints", r.memberURL, "--data-dir", r.TempDir(),
+		r.start(r.agentURL, harness.Muster, "registrar", "run", "--endpoints", r.memberURL, "--data-dir", r.TempDir(),
 			"--name=job", "--worker", "--node=h2", "--drain-delay=0s",
 			"--", r.program, strings.Replace(r.file, "reader", "owner", 1), "rate")
 		await("job.default/h2-job web.default/h1-web-checked web/leased")

@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"fmt"
@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/watch"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
@@ -22,7 +23,7 @@ func TestScriptsTakeTurnsWhileALimitRefusesThem(t *testing.T) {
 		const each = 15
 		var hasRoom atomic.Bool
 		var refused, accepted atomic.Int64
-		member := httputil.NewSingleHostReverseProxy(must[*url.URL](h.T)(url.Parse(h.memberURL)))
+		member := httputil.NewSingleHostReverseProxy(harness.Must[*url.URL](h.T)(url.Parse(h.memberURL)))
 		full := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 			isWatch := q.URL.Path == "/v3/watch"
 			waits := strings.HasPrefix(q.URL.Path, "/v1/topics/") || strings.HasPrefix(q.URL.Path, "/v1/locks/")

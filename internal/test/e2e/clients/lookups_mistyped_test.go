@@ -1,9 +1,10 @@
-package e2e
+package clients
 
 import (
 	"strings"
 
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // mistype returns a situation's preparation, which gives local instances the health that a registrar
@@ -16,7 +17,7 @@ func mistype(letters string) func(*lookupSite, string) {
 	return func(s *lookupSite, service string) {
 		for letter := range strings.FieldsSeq(letters) {
 			ref := registry.Ref{NS: registry.DefaultNamespace, Svc: service, ID: letter}
-			mustCtl(s.T, s.us.Client, "put", ref.HealthKey(), string(health.Encode()))
+			harness.MustCtl(s.T, s.us.Client, "put", ref.HealthKey(), string(health.Encode()))
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"encoding/json"
@@ -21,6 +21,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/discovery/balance"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk"
 )
@@ -28,8 +29,8 @@ import (
 // A lookupSite is the data centre us, with a link from eu, and an agent and a balancer that read it.
 type lookupSite struct {
 	*testing.T
-	us, eu   *Member
-	agent    *agentHost
+	us, eu   *harness.Member
+	agent    *harness.AgentHost
 	client   *sdk.Client
 	balancer *balance.Balancer
 	services []string
@@ -39,12 +40,12 @@ type lookupSite struct {
 // newLookupSite starts the readers last, because a template keeps the instances that it has seen.
 func newLookupSite(t *testing.T, all []situation) *lookupSite {
 	s := &lookupSite{T: t, remote: map[string]bool{}}
-	s.us, s.eu = newMember(t, "us", "--allow-insecure"), newMember(t, "eu", "--allow-insecure")
-	for _, m := range []*Member{s.us, s.eu} {
+	s.us, s.eu = harness.NewMember(t, "us", "--allow-insecure"), harness.NewMember(t, "eu", "--allow-insecure")
+	for _, m := range []*harness.Member{s.us, s.eu} {
 		m.Start(t)
-		mustCtl(t, m.Client, "dc", "name", m.Name)
+		harness.MustCtl(t, m.Client, "dc", "name", m.Name)
 	}
-	start(t, program.NewOutput(), "", []string{"MUSTER_LINK_DATA_DIR=" + t.TempDir()}, muster,
+	harness.Start(t, program.NewOutput(), "", []string{"MUSTER_LINK_DATA_DIR=" + t.TempDir()}, harness.Muster,
 		"link", "eu", "--endpoints", s.us.Client, "--from", s.eu.Client)
 
 	config := "node: {name: reader, addr: 127.0.0.1}\ntemplates:\n"
@@ -54,11 +55,11 @@ func newLookupSite(t *testing.T, all []situation) *lookupSite {
 			c.name, strings.TrimPrefix(c.tag+"."+c.name, "."))
 	}
 
-	s.agent = newAgentHost(t, t.TempDir(), config)
-	s.agent.start(t, muster, s.us.Client)
-	s.client = must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{s.us.Client}}))
+	s.agent = harness.NewAgentHost(t, t.TempDir(), config)
+	s.agent.Start(t, harness.Muster, s.us.Client)
+	s.client = harness.Must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{s.us.Client}}))
 	t.Cleanup(func() { s.client.Close() })
-	s.balancer = must[*balance.Balancer](t)(balance.Open(t.Context(), balance.Config{Client: s.client}))
+	s.balancer = harness.Must[*balance.Balancer](t)(balance.Open(t.Context(), balance.Config{Client: s.client}))
 	t.Cleanup(s.balancer.Close)
 	return s
 }
@@ -72,7 +73,7 @@ func (s *lookupSite) arrange(c situation) {
 	}
 	for command := range strings.SplitSeq(strings.ReplaceAll(c.ctl, "$S", c.name), ";") {
 		if args := strings.Fields(command); len(args) > 0 {
-			mustCtl(s.T, s.us.Client, args...)
+			harness.MustCtl(s.T, s.us.Client, args...)
 		}
 	}
 	if c.prepare != nil {
@@ -107,7 +108,7 @@ func (s *lookupSite) register(service, letter string, options []string) {
 	}
 	body["endpoints"] = endpoints
 	url := at.Client + "/v1/services/" + service + "/instances/" + letter
-	mustRequest(s.T, "", "PUT", url, string(must[[]byte](s.T)(json.Marshal(body))))
+	harness.MustRequest(s.T, "", "PUT", url, string(harness.Must[[]byte](s.T)(json.Marshal(body))))
 }
 
 // addressOfLetter returns 127.0.0.97 for the instance a, 127.0.0.98 for b, and so on.
@@ -189,7 +190,7 @@ func srvRecordsAt(server string) func(situation) ([]string, error) {
 }
 
 func (s *lookupSite) getJSON(url string, into any) error {
-	status, text := requestAs(s.T, "", "GET", url, "")
+	status, text := harness.RequestAs(s.T, "", "GET", url, "")
 	if status != http.StatusOK {
 		return fmt.Errorf("%d %s", status, text)
 	}
@@ -223,7 +224,7 @@ func (s *lookupSite) consulLookup(parameters string) func(situation) ([]string, 
 			}
 		}
 		query := "?passing" + parameters + c.tagParameter("&")
-		err := s.getJSON(s.agent.consul+"/v1/health/service/"+c.name+query, &entries)
+		err := s.getJSON(s.agent.Consul+"/v1/health/service/"+c.name+query, &entries)
 		for _, e := range entries {
 			found = append(found, net.JoinHostPort(e.Service.Address, strconv.Itoa(e.Service.Port)))
 		}
@@ -232,12 +233,12 @@ func (s *lookupSite) consulLookup(parameters string) func(situation) ([]string, 
 }
 
 func (s *lookupSite) readTemplate(c situation) ([]string, error) {
-	text, err := os.ReadFile(filepath.Join(s.agent.dir, c.name+".out"))
+	text, err := os.ReadFile(filepath.Join(s.agent.Dir, c.name+".out"))
 	return strings.Fields(string(text)), err
 }
 
 func (s *lookupSite) goLookup(c situation) ([]string, error) {
-	found, err := balance.Lookup(within(s.T, waitTimeout), s.client, c.name+c.tagParameter("?"))
+	found, err := balance.Lookup(harness.Within(s.T, harness.WaitTimeout), s.client, c.name+c.tagParameter("?"))
 	if errors.Is(err, balance.ErrNoInstance) {
 		return nil, nil
 	}
@@ -265,9 +266,9 @@ func (t *recordingTransport) RoundTrip(r *http.Request) (*http.Response, error) 
 // balance returns the addresses to which the balancer sends a few hundred requests.
 func (s *lookupSite) balance(c situation, refusing string) ([]string, error) {
 	base := &recordingTransport{refusing: refusing}
-	transport, ctx := s.balancer.Transport(base), within(s.T, waitTimeout)
+	transport, ctx := s.balancer.Transport(base), harness.Within(s.T, harness.WaitTimeout)
 	for range 300 {
-		request := must[*http.Request](s.T)(http.NewRequestWithContext(ctx, "GET", "http://"+c.hostName(), nil))
+		request := harness.Must[*http.Request](s.T)(http.NewRequestWithContext(ctx, "GET", "http://"+c.hostName(), nil))
 		response, err := transport.RoundTrip(request)
 		if errors.Is(err, balance.ErrNoInstance) {
 			continue
@@ -298,14 +299,14 @@ console.log(JSON.stringify(found))`
 // scriptLookup runs a program at the first lookup, for all services.
 func (s *lookupSite) scriptLookup(path string, args ...string) func(situation) ([]string, error) {
 	run := sync.OnceValues(func() (found map[string][]string, err error) {
-		r := runProgram(s.T, []string{
-			"MUSTER=http://" + s.agent.http, "SERVICES=" + strings.Join(s.services, " "),
-			"SDK=" + must[string](s.T)(filepath.Abs("../../../sdk")),
+		r := harness.RunProgram(s.T, []string{
+			"MUSTER=http://" + s.agent.HTTP, "SERVICES=" + strings.Join(s.services, " "),
+			"SDK=" + harness.Must[string](s.T)(filepath.Abs("../../../../sdk")),
 		}, "", path, args...)
-		if r.code != 0 {
-			return nil, errors.New(r.stderr)
+		if r.Code != 0 {
+			return nil, errors.New(r.Stderr)
 		}
-		err = json.Unmarshal([]byte(r.stdout), &found)
+		err = json.Unmarshal([]byte(r.Stdout), &found)
 		return found, err
 	})
 	return func(c situation) ([]string, error) {

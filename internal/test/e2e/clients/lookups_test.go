@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"slices"
@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/poll"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
@@ -79,7 +80,7 @@ func TestAllLookupsChooseAlike(t *testing.T) {
 	site := newLookupSite(t, situations)
 
 	// The readers share one deadline, so that many wrong answers take no longer than one.
-	deadline := time.Now().Add(waitTimeout)
+	deadline := time.Now().Add(harness.WaitTimeout)
 	for _, r := range site.readers() {
 		for _, c := range situations {
 			want, applies := r.expect(c)
@@ -111,7 +112,7 @@ func TestAPortNameFindsAStandbyInPythonAndNode(t *testing.T) {
 		{"python3", "-B", "-c", withPort(pythonLookups)},
 		{"node", "--input-type=module", "-e", withPort(nodeLookups)},
 	} {
-		err := poll.Every(waitTimeout, 200*time.Millisecond, func() error {
+		err := poll.Every(harness.WaitTimeout, 200*time.Millisecond, func() error {
 			addresses, err := site.scriptLookup(command[0], command[1:]...)(c)
 			if err != nil {
 				return err
@@ -149,9 +150,9 @@ func (s *lookupSite) readers() []lookupReader {
 		{"the member's A records", addressRecordsAt(s.us.DNS), withoutPorts},
 		{"the member's SRV records", srvRecordsAt(s.us.DNS), alike},
 		{"the member's HTTP API", s.httpLookupAt(s.us.Client), alike},
-		{"the agent's A records", addressRecordsAt(s.agent.dns), withoutPorts},
-		{"the agent's SRV records", srvRecordsAt(s.agent.dns), alike},
-		{"the agent's HTTP API", s.httpLookupAt(s.agent.http), alike},
+		{"the agent's A records", addressRecordsAt(s.agent.DNS), withoutPorts},
+		{"the agent's SRV records", srvRecordsAt(s.agent.DNS), alike},
+		{"the agent's HTTP API", s.httpLookupAt(s.agent.HTTP), alike},
 		{"Consul's API with ?failover", s.consulLookup("&failover"), alike},
 		{"Consul's API", s.consulLookup(""), localOnly},
 		{"a template", s.readTemplate, alike},

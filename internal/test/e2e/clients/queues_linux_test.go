@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"net/http"
@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/recipes/queue"
@@ -40,7 +41,7 @@ try:
 except muster.Error as error:
     assert error.status == 400`
 	const node = `import assert from 'node:assert'
-import { Client } from '../../../sdk/node/muster.mjs'
+import { Client } from '../../../../sdk/node/muster.mjs'
 const client = new Client()
 await client.put('node', 'low', { priority: -128 })
 assert.notEqual(await client.put('node', 'plain'), await client.put('node', 'plain'))
@@ -57,7 +58,7 @@ await assert.rejects(client.put('node', 'refused', { delay: 'soon' }), /delay mu
 await assert.rejects(client.put('node', 'refused', { dedupId: {} }), /dedupId must be/)
 await assert.rejects(client.put('node', 'refused', { priority: 128 }), { status: 400 })`
 
-	c := must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{h.memberURL}}))
+	c := harness.Must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{h.memberURL}}))
 	defer c.Close()
 	for _, command := range [][]string{{"python3", "-c", python}, {"node", "--input-type=module", "--eval", node}} {
 		name := command[0]
@@ -67,13 +68,13 @@ await assert.rejects(client.put('node', 'refused', { priority: 128 }), { status:
 
 		var ready []string
 		for entry, err := range queue.New(c, name).Peek(t.Context()) {
-			ready = append(ready, string(must[queue.Entry](t)(entry, err).Value))
+			ready = append(ready, string(harness.Must[queue.Entry](t)(entry, err).Value))
 		}
 		if want := strings.Fields("high plain plain once low"); !slices.Equal(ready, want) {
 			t.Errorf("%s: the ready items are %q, want %q", name, ready, want)
 		}
 
-		marker, _ := must[sdk.GetResult](t)(c.Get(t.Context(), name+"/marks/time/", sdk.WithPrefix())).First()
+		marker, _ := harness.Must[sdk.GetResult](t)(c.Get(t.Context(), name+"/marks/time/", sdk.WithPrefix())).First()
 		lease, err := c.TimeToLive(t.Context(), marker.Lease, false)
 		if err != nil || lease.Granted.Round(time.Minute) != time.Hour {
 			t.Errorf("%s: the delay is %v, %v; want an hour", name, lease.Granted, err)
@@ -95,7 +96,7 @@ def handle(item):
         raise ValueError("try again")
     client.stop()
 client.work("python3", handle)`
-	const node = `import { Client, PermanentError } from '../../../sdk/node/muster.mjs'
+	const node = `import { Client, PermanentError } from '../../../../sdk/node/muster.mjs'
 const client = new Client()
 class BadAddress extends PermanentError {}
 await client.work('node', async (item) => {
@@ -104,21 +105,21 @@ await client.work('node', async (item) => {
   client.stop()
 })`
 
-	c := must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{h.memberURL}}))
+	c := harness.Must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{h.memberURL}}))
 	defer c.Close()
 	ctl := func(args ...string) string {
 		args = append([]string{"ctl", "--endpoints", h.memberURL}, args...)
-		return string(must[[]byte](t)(exec.CommandContext(t.Context(), muster, args...).Output()))
+		return string(harness.Must[[]byte](t)(exec.CommandContext(t.Context(), harness.Muster, args...).Output()))
 	}
 	for _, command := range [][]string{{"python3", "-c", python}, {"node", "--input-type=module", "--eval", node}} {
 		name := command[0]
 		path := "/v1/queues/" + name
-		wantText(t, h.send(http.MethodPut, path+"/pause?by=ann&reason=repairs"), `"by":"ann"`)
-		must[[]string](t)(queue.New(c, name).Put(t.Context(),
+		harness.WantText(t, h.send(http.MethodPut, path+"/pause?by=ann&reason=repairs"), `"by":"ann"`)
+		harness.Must[[]string](t)(queue.New(c, name).Put(t.Context(),
 			queue.Message{Value: []byte("bad"), Priority: 1}, queue.Message{Value: []byte("flaky")}))
 		worker := h.start(h.agentURL, command...)
 		h.await(path, `"ready":2,"working":0,"delayed":0,"dead":0,"consumers":1`, true)
-		wantText(t, ctl("queue", "list", name), " by ann: repairs\n")
+		harness.WantText(t, ctl("queue", "list", name), " by ann: repairs\n")
 
 		h.send(http.MethodDelete, path+"/pause")
 		if state := worker.Wait(t, time.Minute); !state.Success() {
@@ -128,7 +129,7 @@ await client.work('node', async (item) => {
 		if strings.Count(left, `"state"`) != 1 {
 			t.Errorf("%s has left %s, want one item", name, left)
 		}
-		wantText(t, left, `"state":"dead"`, `"attempts":1`, "no such user")
+		harness.WantText(t, left, `"state":"dead"`, `"attempts":1`, "no such user")
 	}
 
 	for range 15 {
@@ -141,8 +142,8 @@ await client.work('node', async (item) => {
 		history = ctl("history", "--kind", "change")
 		return strings.Contains(history, "queue pause last")
 	})
-	wantText(t, history, `queue pause node by="ann" reason="repairs"`)
-	wantText(t, history, "queue resume node")
+	harness.WantText(t, history, `queue pause node by="ann" reason="repairs"`)
+	harness.WantText(t, history, "queue resume node")
 	if n := strings.Count(history, "flapping"); n != 20 {
 		t.Errorf("the history has %d events of a queue that is paused all the time, want 20", n)
 	}

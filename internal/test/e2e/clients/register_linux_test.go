@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"bytes"
@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/client/localnode"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
@@ -84,7 +85,7 @@ func TestKilledScriptsLeaveLookupsLongBeforeTheirLeasesEnd(t *testing.T) {
 		}
 		time.Sleep(time.Second) // nothing shows that a request for presence has been accepted
 
-		member := localnode.OfRemote(must[string](h.T)(os.Hostname()), "")
+		member := localnode.OfRemote(harness.Must[string](h.T)(os.Hostname()), "")
 		for _, s := range all {
 			node := "h1"
 			if strings.Contains(s.path, "member") || strings.Contains(s.path, "parent") {
@@ -198,7 +199,7 @@ with register("outer"), register("inner"):
     time.sleep(3600)`}
 		if h.program == "node" {
 			command = []string{"node", "--input-type=module", "--eval", `
-				import { Client } from '../../../sdk/node/muster.mjs'
+				import { Client } from '../../../../sdk/node/muster.mjs'
 				const client = new Client()
 				const register = (name) => client.register('web', name, '127.0.0.1', 1, { drainDelay: 3600 })
 				const [outer, inner] = [await register('outer'), await register('inner')]
@@ -251,7 +252,7 @@ func TestAScriptsRequestForAnotherHostGetsNoNode(t *testing.T) {
 muster.Client().request("PUT", %q, %s)`, path, body)}
 		if h.program == "node" {
 			command = []string{"node", "--input-type=module", "--eval", fmt.Sprintf(`
-				import { Client } from '../../../sdk/node/muster.mjs'
+				import { Client } from '../../../../sdk/node/muster.mjs'
 				await new Client().request('PUT', %q, { body: %s })`, path, body)}
 		}
 		h.start(h.memberURL, command...).Wait(h.T, time.Minute)
@@ -263,12 +264,12 @@ muster.Client().request("PUT", %q, %s)`, path, body)}
 func TestScriptsSayThatAServerIsSilent(t *testing.T) {
 	t.Parallel()
 	forEachHoldScript(t, func(h holdScript) {
-		silent := must[net.Listener](h.T)(net.Listen("tcp", "127.0.0.1:0"))
+		silent := harness.Must[net.Listener](h.T)(net.Listen("tcp", "127.0.0.1:0"))
 		defer silent.Close()
 		command := []string{"python3", "-c", `import muster; muster.Client().lookup("web")`}
 		if h.program == "node" {
 			command = []string{"node", "--input-type=module", "--eval", `
-				import { Client } from '../../../sdk/node/muster.mjs'
+				import { Client } from '../../../../sdk/node/muster.mjs'
 				await new Client().lookup('web')`}
 		}
 		h.start("http://"+silent.Addr().String(), command...).Await(h.T, time.Minute, "has not responded for 3 s")

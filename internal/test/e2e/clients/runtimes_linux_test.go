@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"crypto/tls"
@@ -20,6 +20,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
@@ -34,16 +35,19 @@ type scriptHost struct {
 }
 
 func newScriptHost(t *testing.T) *scriptHost {
-	member := cluster.NewServer(t, muster, cluster.Loopback, "m1")
+	member := cluster.NewServer(t, harness.Muster, cluster.Loopback, "m1")
 	member.Start(t)
 
 	addr := cluster.FreeAddr(t)
 	h := &scriptHost{T: t, memberURL: member.URL(member.Client), agentURL: "http://" + addr}
-	h.env = []string{"PYTHONDONTWRITEBYTECODE=1", "PYTHONPATH=" + must[string](t)(filepath.Abs("../../../sdk/python"))}
-	sockets := must[string](t)(os.MkdirTemp("", "")) //nolint:usetesting // a test's name may be too long for a socket
+	h.env = []string{
+		"PYTHONDONTWRITEBYTECODE=1", "PYTHONPATH=" + harness.Must[string](t)(filepath.Abs("../../../../sdk/python")),
+	}
+	sockets := harness.Must[string](t)(os.MkdirTemp("",
+		"")) //nolint:usetesting // a test's name may be too long for a socket
 	t.Cleanup(func() { os.RemoveAll(sockets) })
 	h.agentSocket = "unix:" + filepath.Join(sockets, "http")
-	h.agent = h.start("", muster, "agent", "--data-dir", t.TempDir(), "--node-name=h1",
+	h.agent = h.start("", harness.Muster, "agent", "--data-dir", t.TempDir(), "--node-name=h1",
 		"--endpoints", member.Client, "--http-listen", addr+","+h.agentSocket)
 	h.await("/v1/services", `"services"`, true)
 	return h
@@ -61,14 +65,14 @@ func (h *scriptHost) start(server string, command ...string) *cluster.Daemon {
 
 // send returns the body of the agent's response, or nothing if the agent is down.
 func (h *scriptHost) send(method, path string) string {
-	request := must[*http.Request](h.T)(http.NewRequestWithContext(h.Context(), method, h.agentURL+path, nil))
+	request := harness.Must[*http.Request](h.T)(http.NewRequestWithContext(h.Context(), method, h.agentURL+path, nil))
 	request.Close = true
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
 		return ""
 	}
 	defer response.Body.Close()
-	return string(must[[]byte](h.T)(io.ReadAll(response.Body)))
+	return string(harness.Must[[]byte](h.T)(io.ReadAll(response.Body)))
 }
 
 func (h *scriptHost) await(path, text string, want bool) {
@@ -93,7 +97,7 @@ func (h *scriptHost) stop(d *cluster.Daemon) {
 }
 
 func (h *scriptHost) newProxy() *httputil.ReverseProxy {
-	proxy := httputil.NewSingleHostReverseProxy(must[*url.URL](h.T)(url.Parse(h.memberURL)))
+	proxy := httputil.NewSingleHostReverseProxy(harness.Must[*url.URL](h.T)(url.Parse(h.memberURL)))
 	proxy.Transport = &http.Transport{DisableKeepAlives: true}
 	return proxy
 }
@@ -101,7 +105,8 @@ func (h *scriptHost) newProxy() *httputil.ReverseProxy {
 // serveTLS serves the member's API, and returns the URL and the CA's file.
 func (h *scriptHost) serveTLS() (server, ca string) {
 	pki := cluster.NewPKI(h.T, "m1")
-	pair := must[tls.Certificate](h.T)(tls.LoadX509KeyPair(pki.Path("m1", "server.crt"), pki.Path("m1", "server.key")))
+	pair := harness.Must[tls.Certificate](h.T)(tls.LoadX509KeyPair(pki.Path("m1", "server.crt"),
+		pki.Path("m1", "server.key")))
 	s := httptest.NewUnstartedServer(h.newProxy())
 	s.TLS = &tls.Config{Certificates: []tls.Certificate{pair}}
 	s.StartTLS()
@@ -166,7 +171,7 @@ func TestTheNodeClientWaitsForAHugeTimeout(t *testing.T) {
 	}))
 	defer slow.Close()
 
-	const script = `import { Client } from '../../../sdk/node/muster.mjs'
+	const script = `import { Client } from '../../../../sdk/node/muster.mjs'
 		for (const timeout of [3e6, Infinity]) await new Client().request('GET', '/', { timeout })`
 	cmd := exec.CommandContext(t.Context(), "node", "--input-type=module", "--eval", script)
 	cmd.Env = append(cmd.Environ(), "MUSTER="+slow.URL)
@@ -188,7 +193,7 @@ def handle(item):
     client.stop()
 client.put("python", "x")
 client.work("python", handle, ttl=3600)`
-	const node = `import { Client } from '../../../sdk/node/muster.mjs'
+	const node = `import { Client } from '../../../../sdk/node/muster.mjs'
 const client = new Client()
 function handle(item) {
   if (item.attempt === 1) throw new Error('\u9519'.repeat(600))
@@ -243,7 +248,7 @@ func TestScriptsDoNotAwaitAFrozenRenewal(t *testing.T) {
 	forEachHoldScript(t, func(h holdScript) {
 		var frozen atomic.Bool
 		var waiting atomic.Int32
-		proxy := httputil.NewSingleHostReverseProxy(must[*url.URL](h.T)(url.Parse(h.agentURL)))
+		proxy := httputil.NewSingleHostReverseProxy(harness.Must[*url.URL](h.T)(url.Parse(h.agentURL)))
 		proxy.Transport = &http.Transport{DisableKeepAlives: true}
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 			if !frozen.Load() {
@@ -293,7 +298,7 @@ func TestScriptsRegisterWithACheck(t *testing.T) {
 		d := h.hold(h.memberURL, port, "check")
 		h.await("/v1/services/web?status=any", "CRITICAL", true)
 		h.awaitListed(port, false)
-		own := must[net.Listener](h.T)(net.Listen("tcp", addr))
+		own := harness.Must[net.Listener](h.T)(net.Listen("tcp", addr))
 		h.awaitListed(port, true)
 		own.Close()
 		h.awaitListed(port, false)
@@ -312,7 +317,7 @@ func TestScriptsRegisterWithACheck(t *testing.T) {
 		h.Log("traffic begins when the port listens")
 		h.await("/v1/services/web?status=any", `"port":`+port, true)
 		h.awaitListed(port, false)
-		listener := must[net.Listener](h.T)(net.Listen("tcp", addr))
+		listener := harness.Must[net.Listener](h.T)(net.Listen("tcp", addr))
 		defer listener.Close()
 		h.awaitListed(port, true)
 
@@ -344,7 +349,7 @@ func TestGunicornStaysInLookupsThroughReloads(t *testing.T) {
 	h := newScriptHost(t)
 	_, port, _ := strings.Cut(cluster.FreeAddrOn(t, "127.0.0.1"), ":")
 
-	guide := string(must[[]byte](t)(os.ReadFile("../../../docs/guides/python-node.md")))
+	guide := string(harness.Must[[]byte](t)(os.ReadFile("../../../../docs/guides/python-node.md")))
 	code := regexp.MustCompile("(?s)### Gunicorn.*?```python\n(.*?)```").FindStringSubmatch(guide)[1]
 	config := filepath.Join(t.TempDir(), "gunicorn.conf.py")
 	if err := os.WriteFile(config, []byte(strings.ReplaceAll(code, "8000", port)), 0o600); err != nil {
@@ -366,7 +371,7 @@ func TestGunicornStaysInLookupsThroughReloads(t *testing.T) {
 	}
 
 	// An unfinished request delays the exit. It has been accepted once a later one is answered.
-	slow := must[net.Conn](t)(net.Dial("tcp", "127.0.0.1:"+port))
+	slow := harness.Must[net.Conn](t)(net.Dial("tcp", "127.0.0.1:"+port))
 	defer slow.Close()
 	(&scriptHost{T: t, agentURL: "http://127.0.0.1:" + port}).await("/", "Hello", true)
 	d.Signal(t, syscall.SIGTERM)
@@ -374,5 +379,29 @@ func TestGunicornStaysInLookupsThroughReloads(t *testing.T) {
 	slow.Close()
 	if state := d.Wait(t, 2*time.Minute); !state.Success() {
 		t.Errorf("the server ended with %v", state)
+	}
+}
+
+func TestNodeThrowsOnUnknownOptions(t *testing.T) {
+	t.Parallel()
+	prereq.Programs(t, "node")
+	script := `import assert from 'node:assert'
+import { Client } from '` + harness.Must[string](t)(filepath.Abs("../../../../sdk/node/muster.mjs")) + `'
+const c = new Client(), job = () => {}
+for (const options of [{ dedup_id: 'a' }, 30]) {
+  for (const call of [
+    () => new Client(options), () => c.request('GET', '/health', options), () => c.watch('k', options).next(),
+    () => c.config('k', job, options), () => c.lock('l', job, options), () => c.put('q', 'v', options),
+    () => c.work('q', job, options), () => c.publish('t', 'v', options), () => c.subscribe('t', job, options),
+  ]) await assert.rejects(async () => call(), /TypeError: (unknown option dedup_id|the options must be)/, String(call))
+}
+await assert.rejects(c.lookup('web', { port: 'http' }), TypeError)
+for (const check of [false, true]) {
+  await assert.rejects(c.register('web', 'a', '127.0.0.1', 80, { check, tag: 'a' }), /tag/)
+}`
+	h := newScriptHost(t)
+	node := h.start(h.agentURL, "node", "--input-type=module", "--eval", script)
+	if !node.Wait(t, harness.WaitTimeout).Success() {
+		t.Error(node.Log())
 	}
 }

@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"bytes"
@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
@@ -39,7 +40,7 @@ func (h topicScript) run(server string, args ...string) *cluster.Daemon {
 
 func (h topicScript) ctl(args ...string) string {
 	h.Helper()
-	return mustCtl(h.T, strings.TrimPrefix(h.memberURL, "http://"), args...)
+	return harness.MustCtl(h.T, strings.TrimPrefix(h.memberURL, "http://"), args...)
 }
 
 func (h topicScript) publish(values ...string) {

@@ -1,4 +1,4 @@
-package e2e
+package etcd
 
 import (
 	"errors"
@@ -11,6 +11,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.etcd.io/etcd/client/v3/kubernetes"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // callError wraps the error of a failed call in a row of the test table.
@@ -38,13 +40,13 @@ func outcome(row func() any) (text string) {
 	return fmt.Sprint(row())
 }
 
-// TestEveryEtcdClientMethodWorks calls each method once, in dependency order. compat_test.go covers
+// TestEveryEtcdClientMethodWorks calls each method once, in dependency order. client_test.go covers
 // the important methods in depth. The test fails if a newer client adds a method that is missing
 // from the table.
 func TestEveryEtcdClientMethodWorks(t *testing.T) {
-	c := startCluster(t, 1)
-	ctx := within(t, 2*waitTimeout)
-	cl := connect(t, c.Endpoints()...)
+	c := harness.StartCluster(t, 1)
+	ctx := harness.Within(t, 2*harness.WaitTimeout)
+	cl := harness.Connect(t, c.Endpoints()...)
 	first := c.Members[0].Client
 	var root *clientv3.Client
 	var lease clientv3.LeaseID
@@ -105,12 +107,14 @@ func TestEveryEtcdClientMethodWorks(t *testing.T) {
 
 		{"Cluster.MemberList", 1, func() any { return len(ok(cl.MemberList(ctx)).Members) }},
 		{"Cluster.MemberAddAsLearner", true, func() any {
-			r := ok(cl.MemberAddAsLearner(ctx, []string{"http://" + freePort(t)}))
+			r := ok(cl.MemberAddAsLearner(ctx, []string{"http://" + harness.FreePort(t)}))
 			learner = r.Member.ID
 			return r.Member.IsLearner
 		}},
 		{"Cluster.MemberPromote", rpctypes.ErrorDesc(rpctypes.ErrGRPCLearnerNotReady), func() any { return ok(cl.MemberPromote(ctx, learner)) }},
-		{"Cluster.MemberUpdate", 2, func() any { return len(ok(cl.MemberUpdate(ctx, learner, []string{"http://" + freePort(t)})).Members) }},
+		{"Cluster.MemberUpdate", 2, func() any {
+			return len(ok(cl.MemberUpdate(ctx, learner, []string{"http://" + harness.FreePort(t)})).Members)
+		}},
 		{"Cluster.MemberRemove", 1, func() any { return len(ok(cl.MemberRemove(ctx, learner)).Members) }},
 		{"Cluster.MemberAdd", rpctypes.ErrorDesc(rpctypes.ErrGRPCPeerURLExist), func() any {
 			return ok(cl.MemberAdd(ctx, []string{"http://" + c.Members[0].Peer}))
@@ -153,7 +157,7 @@ func TestEveryEtcdClientMethodWorks(t *testing.T) {
 			return read("a")
 		}},
 		{"Kubernetes' client", "true 1 1 false new", func() any {
-			k := ok(kubernetes.New(clientv3.Config{Endpoints: c.Endpoints(), DialTimeout: waitTimeout}))
+			k := ok(kubernetes.New(clientv3.Config{Endpoints: c.Endpoints(), DialTimeout: harness.WaitTimeout}))
 			defer k.Close()
 			put := ok(k.Kubernetes.OptimisticPut(ctx, "/registry/a", []byte("new"), 0, kubernetes.PutOptions{}))
 			list := ok(k.Kubernetes.List(ctx, "/registry/", kubernetes.ListOptions{Limit: 5}))
@@ -179,7 +183,9 @@ func TestEveryEtcdClientMethodWorks(t *testing.T) {
 		{"Auth.AuthEnable", "done", func() any { return done(ok(cl.AuthEnable(ctx))) }},
 		{"Auth.AuthStatus", true, func() any { return ok(cl.AuthStatus(ctx)).Enabled }},
 		{"Auth.Authenticate", true, func() any {
-			root = ok(clientv3.New(clientv3.Config{Endpoints: c.Endpoints(), Username: "root", Password: "s", DialTimeout: waitTimeout}))
+			root = ok(clientv3.New(clientv3.Config{
+				Endpoints: c.Endpoints(), Username: "root", Password: "s", DialTimeout: harness.WaitTimeout,
+			}))
 			return ok(cl.Authenticate(ctx, "root", "s")).Token != ""
 		}},
 		{"Auth.RoleGet", 1, func() any { return len(ok(root.RoleGet(ctx, "app")).Perm) }},

@@ -1,24 +1,22 @@
-package e2e
+package etcd
 
 import (
-	"errors"
 	"fmt"
 	"testing"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	shared "github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // A compatTest checks one feature with etcd's official client. It has exclusive use of the key
 // prefix p, but other tests write to the same store and advance its revision.
 type compatTest struct {
 	name string
-	run  func(t *testing.T, c *Cluster, cl *clientv3.Client, p string)
+	run  func(t *testing.T, c *harness.Cluster, cl *clientv3.Client, p string)
 }
 
 func compatTests() []compatTest {
@@ -52,22 +50,22 @@ func compatTests() []compatTest {
 	}
 }
 
-func TestCompatEtcdClientWithOneMember(t *testing.T) { runCompat(t, startCluster(t, 1)) }
+func TestCompatEtcdClientWithOneMember(t *testing.T) { runCompat(t, harness.StartCluster(t, 1)) }
 
 // These tests need one leader throughout, which a short stall of a busy machine must not depose.
 func TestCompatEtcdClientWithThreeMembers(t *testing.T) {
-	runCompat(t, startCluster(t, 3, "--election-timeout=1000"))
+	runCompat(t, harness.StartCluster(t, 3, "--election-timeout=1000"))
 }
 
 func TestCompatEtcdClientOverTLSWithUsers(t *testing.T) {
 	t.Parallel()
-	runCompat(t, startSecured(t, "m1", "m2", "m3"))
+	runCompat(t, harness.StartSecured(t, "m1", "m2", "m3"))
 }
 
-func runCompat(t *testing.T, c *Cluster) {
+func runCompat(t *testing.T, c *harness.Cluster) {
 	for i, test := range compatTests() {
 		t.Run(test.name, func(t *testing.T) {
-			test.run(t, c, connect(t, c.Endpoints()...), fmt.Sprintf("t%02d/", i))
+			test.run(t, c, harness.Connect(t, c.Endpoints()...), fmt.Sprintf("t%02d/", i))
 		})
 	}
 }
@@ -75,40 +73,15 @@ func runCompat(t *testing.T, c *Cluster) {
 // Many programs always authenticate, and continue if the server replies that authentication is
 // disabled.
 func TestCompatLoginWithoutUsers(t *testing.T) {
-	c := startCluster(t, 1)
-	cl, err := clientv3.New(clientv3.Config{Endpoints: c.Endpoints(), DialTimeout: waitTimeout, Username: "vault", Password: "secret"})
+	c := harness.StartCluster(t, 1)
+	cl, err := clientv3.New(clientv3.Config{
+		Endpoints: c.Endpoints(), DialTimeout: harness.WaitTimeout, Username: "vault", Password: "secret",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer cl.Close()
-	put(t, cl, "k", "v")
-}
-
-// must returns a function that fails the test if err is not nil and otherwise returns v. The
-// tests of released versions call must.Have in this form, which hides the package's name here.
-func must[T any](t *testing.T) func(v T, err error) T {
-	return func(v T, err error) T {
-		t.Helper()
-		return shared.Have(v, err)(t)
-	}
-}
-
-func put(t *testing.T, cl *clientv3.Client, key, value string, opts ...clientv3.OpOption) *clientv3.PutResponse {
-	t.Helper()
-	r, err := cl.Put(within(t, waitTimeout), key, value, opts...)
-	if err != nil {
-		t.Fatalf("put %s: %v", key, err)
-	}
-	return r
-}
-
-func get(t *testing.T, cl *clientv3.Client, key string, opts ...clientv3.OpOption) *clientv3.GetResponse {
-	t.Helper()
-	r, err := cl.Get(within(t, waitTimeout), key, opts...)
-	if err != nil {
-		t.Fatalf("get %s: %v", key, err)
-	}
-	return r
+	harness.Put(t, cl, "k", "v")
 }
 
 // keys concatenates the keys in r, after removing the given prefix from each.
@@ -120,20 +93,13 @@ func keys(r *clientv3.GetResponse, prefix string) string {
 	return s
 }
 
-func requireError(t *testing.T, what string, err, want error) {
-	t.Helper()
-	if !errors.Is(err, want) || rpctypes.ErrorDesc(err) != rpctypes.ErrorDesc(want) {
-		t.Errorf("%s: error %v (%T), want %v", what, err, err, want)
-	}
-}
-
-func testMembers(t *testing.T, c *Cluster, cl *clientv3.Client, _ string) {
-	put(t, cl, "members", "x")
-	r := must[*clientv3.MemberListResponse](t)(cl.MemberList(within(t, waitTimeout)))
+func testMembers(t *testing.T, c *harness.Cluster, cl *clientv3.Client, _ string) {
+	harness.Put(t, cl, "members", "x")
+	r := harness.Must[*clientv3.MemberListResponse](t)(cl.MemberList(harness.Within(t, harness.WaitTimeout)))
 	if len(r.Members) != len(c.Members) {
 		t.Fatalf("members: %v", r.Members)
 	}
-	byName := map[string]*Member{}
+	byName := map[string]*harness.Member{}
 	for _, m := range c.Members {
 		byName[m.Name] = m
 	}
@@ -146,14 +112,15 @@ func testMembers(t *testing.T, c *Cluster, cl *clientv3.Client, _ string) {
 	}
 	leaders := map[uint64]bool{}
 	for _, m := range c.Members {
-		st := statusOf(t, cl, m)
+		st := harness.StatusOf(t, cl, m)
 		leaders[st.Leader] = true
 		if st.Version != "3.7.3" || st.RaftTerm == 0 || st.RaftIndex == 0 || st.DbSize <= 0 || len(st.Errors) > 0 || st.IsLearner ||
 			st.Header.ClusterId != r.Header.ClusterId {
 			t.Errorf("status of %s: %v", m.Name, st)
 		}
-		one := connect(t, m.Client)
-		h, err := grpc_health_v1.NewHealthClient(one.ActiveConnection()).Check(within(t, waitTimeout), &grpc_health_v1.HealthCheckRequest{})
+		one := harness.Connect(t, m.Client)
+		h, err := grpc_health_v1.NewHealthClient(one.ActiveConnection()).Check(harness.Within(t, harness.WaitTimeout),
+			&grpc_health_v1.HealthCheckRequest{})
 		if err != nil || h.Status != grpc_health_v1.HealthCheckResponse_SERVING {
 			t.Errorf("health of %s: %v, %v", m.Name, h, err)
 		}
@@ -163,14 +130,14 @@ func testMembers(t *testing.T, c *Cluster, cl *clientv3.Client, _ string) {
 	}
 	// A client that is connected to only one member must be able to both read and write.
 	for i, m := range c.Members {
-		one := connect(t, m.Client)
+		one := harness.Connect(t, m.Client)
 		want := fmt.Sprint(i)
-		put(t, one, "members", want)
-		if got := get(t, one, "members", clientv3.WithSerializable()); string(got.Kvs[0].Value) != want {
+		harness.Put(t, one, "members", want)
+		if got := harness.Get(t, one, "members", clientv3.WithSerializable()); string(got.Kvs[0].Value) != want {
 			t.Errorf("%s doesn't read its own write: %v", m.Name, got.Kvs)
 		}
 	}
-	_, err := cl.HashKV(within(t, waitTimeout), c.Members[0].Client, 0)
+	_, err := cl.HashKV(harness.Within(t, harness.WaitTimeout), c.Members[0].Client, 0)
 	if status.Code(err) != codes.Unimplemented && err != nil {
 		t.Errorf("HashKV: %v, want an answer or Unimplemented", err)
 	}

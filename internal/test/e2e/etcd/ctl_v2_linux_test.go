@@ -1,4 +1,4 @@
-package e2e
+package etcd
 
 import (
 	"bytes"
@@ -8,25 +8,28 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/paste"
 )
 
 func TestEachV2CommandWorksOrPrintsALineThatWorks(t *testing.T) {
 	t.Parallel()
-	member := startCluster(t, 1, "--bcrypt-cost=4").Members[0]
-	env := []string{"MUSTERCTL_ENDPOINTS=" + member.URL(member.Client), "PATH=" + filepath.Dir(muster) + ":/bin"}
+	member := harness.StartCluster(t, 1, "--bcrypt-cost=4").Members[0]
+	env := []string{
+		"MUSTERCTL_ENDPOINTS=" + member.URL(member.Client), "PATH=" + filepath.Dir(harness.Muster) + ":/bin",
+	}
 	advice := regexp.MustCompile(`(?m)run: (muster ctl .*)$|try '(muster ctl member .*)'$`)
 	follow := func(line string) string {
 		t.Helper()
-		r := runProgram(t, env, "", "/bin/sh", "-c", "muster ctl "+line)
-		if m := advice.FindStringSubmatch(r.stderr); r.code != 0 && m != nil {
-			r = runProgram(t, env, "", "/bin/sh", "-c", m[1]+m[2])
+		r := harness.RunProgram(t, env, "", "/bin/sh", "-c", "muster ctl "+line)
+		if m := advice.FindStringSubmatch(r.Stderr); r.Code != 0 && m != nil {
+			r = harness.RunProgram(t, env, "", "/bin/sh", "-c", m[1]+m[2])
 		}
-		if r.code != 0 {
-			t.Errorf("%s leads to exit code %d: %s", line, r.code, r.stderr)
+		if r.Code != 0 {
+			t.Errorf("%s leads to exit code %d: %s", line, r.Code, r.Stderr)
 		}
-		return r.stdout
+		return r.Stdout
 	}
 
 	id, _, _ := strings.Cut(follow("member list"), ",")
@@ -46,8 +49,9 @@ func TestEachV2CommandWorksOrPrintsALineThatWorks(t *testing.T) {
 	}
 
 	// This command does not end by itself.
-	if r := runProgram(t, env, "", muster, "ctl", "exec-watch", "/k", "--", "env"); !advice.MatchString(r.stderr) {
-		t.Errorf("exec-watch: %s", r.stderr)
+	if r := harness.RunProgram(t, env, "", harness.Muster, "ctl", "exec-watch", "/k", "--",
+		"env"); !advice.MatchString(r.Stderr) {
+		t.Errorf("exec-watch: %s", r.Stderr)
 	}
 
 	member.Stop(t)
@@ -55,16 +59,16 @@ func TestEachV2CommandWorksOrPrintsALineThatWorks(t *testing.T) {
 	member.Restart(t)
 
 	// The corrected line would add a second voter, so it leads to a further one.
-	r := runProgram(t, env, "", muster, "ctl", "member", "add", "m2", "http://"+cluster.FreeAddr(t))
-	r = runProgram(t, env, "", "/bin/sh", "-c", paste.Command(t, r.stderr, "muster ctl member add m2"))
-	follow(strings.TrimPrefix(paste.Command(t, r.stderr, "muster ctl member add m2"), "muster ctl "))
+	r := harness.RunProgram(t, env, "", harness.Muster, "ctl", "member", "add", "m2", "http://"+cluster.FreeAddr(t))
+	r = harness.RunProgram(t, env, "", "/bin/sh", "-c", paste.Command(t, r.Stderr, "muster ctl member add m2"))
+	follow(strings.TrimPrefix(paste.Command(t, r.Stderr, "muster ctl member add m2"), "muster ctl "))
 }
 
 func TestListsNameTheirColumnsOnATerminal(t *testing.T) {
 	t.Parallel()
-	env := []string{"MUSTERCTL_ENDPOINTS=" + startCluster(t, 1).Members[0].Client}
+	env := []string{"MUSTERCTL_ENDPOINTS=" + harness.StartCluster(t, 1).Members[0].Client}
 	const record = `{"ns":"default","svc":"api","id":"a","node":"h1","endpoints":[{"addr":"10.0.0.1","port":80}]}`
-	runProgram(t, env, "", muster, "ctl", "put", "/muster/v1/inst/default/api/a", record)
+	harness.RunProgram(t, env, "", harness.Muster, "ctl", "put", "/muster/v1/inst/default/api/a", record)
 
 	for line, want := range map[string]string{
 		"service list":           "NAMESPACE, NAME, SERVING, INSTANCES\n",
@@ -75,17 +79,17 @@ func TestListsNameTheirColumnsOnATerminal(t *testing.T) {
 		"member list":            "",
 	} {
 		args := strings.Fields("ctl " + line)
-		piped := runProgram(t, env, "", muster, args...)
+		piped := harness.RunProgram(t, env, "", harness.Muster, args...)
 		var stderr bytes.Buffer
-		r := startOnTerminal(t, env, &stderr, args...)
-		if err := r.Wait(); err != nil || stderr.String() != want || piped.stderr != "" {
-			t.Errorf("%s: %v; stderr is %q on a terminal and %q otherwise", line, err, &stderr, piped.stderr)
+		r := harness.StartOnTerminal(t, env, &stderr, args...)
+		if err := r.Wait(); err != nil || stderr.String() != want || piped.Stderr != "" {
+			t.Errorf("%s: %v; stderr is %q on a terminal and %q otherwise", line, err, &stderr, piped.Stderr)
 		}
-		r.await(t, "^"+regexp.QuoteMeta(piped.stdout)+"$")
+		r.Await(t, "^"+regexp.QuoteMeta(piped.Stdout)+"$")
 	}
 
-	holder := startOnTerminal(t, env, nil, "ctl", "lock", "list")
-	holder.await(t, `run 'muster ctl explain lock'.\nHolding the lock "list" until Ctrl-C.\nlist/`)
+	holder := harness.StartOnTerminal(t, env, nil, "ctl", "lock", "list")
+	holder.Await(t, `run 'muster ctl explain lock'.\nHolding the lock "list" until Ctrl-C.\nlist/`)
 	if err := holder.Process.Signal(os.Interrupt); err != nil {
 		t.Fatal(err)
 	}

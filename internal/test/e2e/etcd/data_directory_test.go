@@ -1,4 +1,4 @@
-package e2e
+package etcd
 
 import (
 	"os"
@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
@@ -26,15 +27,16 @@ func newRoot(t *testing.T) string {
 
 func TestDataMayLiveAtAVolumesRoot(t *testing.T) {
 	t.Parallel()
-	first := newMember(t, "m1", "--unsafe-no-fsync", "--wal-dir="+newRoot(t))
+	first := harness.NewMember(t, "m1", "--unsafe-no-fsync", "--wal-dir="+newRoot(t))
 	first.Dir = newRoot(t)
 	first.Start(t)
-	put(t, connect(t, first.Client), "k", "kept")
+	harness.Put(t, harness.Connect(t, first.Client), "k", "kept")
 	first.Stop(t)
 	first.Start(t)
 	file := filepath.Join(t.TempDir(), "backup.db")
-	if r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+first.Client, "snapshot", "save", file); r.code != 0 {
-		t.Fatal(r.stderr)
+	if r := harness.RunProgram(t, nil, "", harness.Muster, "ctl", "--endpoints="+first.Client,
+		"snapshot", "save", file); r.Code != 0 {
+		t.Fatal(r.Stderr)
 	}
 	first.Stop(t)
 
@@ -42,12 +44,14 @@ func TestDataMayLiveAtAVolumesRoot(t *testing.T) {
 	if err != nil || len(files) == 0 {
 		t.Fatalf("%v, %v", files, err)
 	}
-	for _, begin := range [][]string{{"ctl", "snapshot", "restore", file}, {"import", unpackEtcd(t, files[0])}} {
-		m := newMember(t, "m1", "--unsafe-no-fsync")
+	for _, begin := range [][]string{
+		{"ctl", "snapshot", "restore", file}, {"import", harness.UnpackEtcd(t, files[0])},
+	} {
+		m := harness.NewMember(t, "m1", "--unsafe-no-fsync")
 		m.Dir = newRoot(t)
 		args := append(begin, "--name=m1", "--initial-advertise-peer-urls=http://"+m.Peer, "--data-dir="+m.Dir)
-		if r := runProgram(t, nil, "", muster, args...); r.code != 0 {
-			t.Errorf("%v exits %d: %s", args, r.code, r.stderr)
+		if r := harness.RunProgram(t, nil, "", harness.Muster, args...); r.Code != 0 {
+			t.Errorf("%v exits %d: %s", args, r.Code, r.Stderr)
 			continue
 		}
 		if left, err := filepath.Glob(m.Dir + "/*.tmp"); err != nil || len(left) > 0 {
@@ -62,32 +66,36 @@ func TestDataMayLiveAtAVolumesRoot(t *testing.T) {
 // find the files that the previous one wrote.
 func TestRestoreAndStartUnderEtcdToolNames(t *testing.T) {
 	t.Parallel()
-	old := newMember(t, "old", "--unsafe-no-fsync")
+	old := harness.NewMember(t, "old", "--unsafe-no-fsync")
 	old.Start(t)
-	put(t, connect(t, old.Client), "k", "kept")
+	harness.Put(t, harness.Connect(t, old.Client), "k", "kept")
 	home := t.TempDir()
-	if r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+old.Client, "snapshot", "save", filepath.Join(home, "backup.db")); r.code != 0 {
-		t.Fatal(r.stderr)
+	if r := harness.RunProgram(t, nil, "", harness.Muster, "ctl", "--endpoints="+old.Client, "snapshot", "save",
+		filepath.Join(home, "backup.db")); r.Code != 0 {
+		t.Fatal(r.Stderr)
 	}
 	old.Stop(t)
 	for _, name := range []string{"etcd", "etcdctl", "etcdutl"} {
-		if err := os.Symlink(muster, filepath.Join(home, name)); err != nil {
+		if err := os.Symlink(harness.Muster, filepath.Join(home, name)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for tool, name := range map[string]string{"etcdutl": "m1", "etcdctl": "default"} {
-		p := start(t, old.Output, home, nil, filepath.Join(home, tool),
-			"snapshot", "restore", "backup.db", "--name="+name, restoreElsewhere(t))
-		if s := p.Wait(t, waitTimeout); !s.Success() {
+		p := harness.Start(t, old.Output, home, nil, filepath.Join(home, tool),
+			"snapshot", "restore", "backup.db", "--name="+name, harness.RestoreElsewhere(t))
+		if s := p.Wait(t, harness.WaitTimeout); !s.Success() {
 			t.Fatalf("%s: %v: %s", tool, s, p.Log())
 		}
-		client := freePort(t)
-		m := &Member{Member: cluster.Member{Name: name, Client: client}}
-		m.Process = start(t, old.Output, home, nil, filepath.Join(home, "etcd"), "--name="+name, "--unsafe-no-fsync", "--dns-listen=",
+		client := harness.FreePort(t)
+		m := &harness.Member{Member: cluster.Member{Name: name, Client: client}}
+		m.Process = harness.Start(t, old.Output, home, nil, filepath.Join(home, "etcd"), "--name="+name,
+			"--unsafe-no-fsync", "--dns-listen=",
 			"--listen-client-urls=http://"+client, "--advertise-client-urls=http://"+client, "--listen-peer-urls=http://127.0.0.1:0")
 		m.AwaitReady(t)
-		if r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+client, "get", "k", "--print-value-only"); strings.TrimSpace(r.stdout) != "kept" {
-			t.Errorf("%s restored, and etcd has %q: %s", tool, r.stdout, r.stderr)
+		r := harness.RunProgram(t, nil, "", harness.Muster, "ctl", "--endpoints="+client,
+			"get", "k", "--print-value-only")
+		if strings.TrimSpace(r.Stdout) != "kept" {
+			t.Errorf("%s restored, and etcd has %q: %s", tool, r.Stdout, r.Stderr)
 		}
 		m.Stop(t)
 	}

@@ -1,4 +1,4 @@
-package e2e
+package etcd
 
 import (
 	"strings"
@@ -9,27 +9,17 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
-
-// startEndpoint runs a muster command that serves etcd's API as a proxy, and waits until it is
-// ready.
-func startEndpoint(t *testing.T, args ...string) *process {
-	t.Helper()
-	p := start(t, program.NewOutput(), t.TempDir(), nil, muster, args...)
-	p.Await(t, waitTimeout, "agent is ready")
-	t.Cleanup(func() { requireNoTrace(t, "the etcd endpoint", p.Log()) })
-	return p
-}
 
 // startBehindAgent starts a member with TLS and authentication, and an agent that listens on the
 // member's advertised address and forwards requests to the member. The agent uses root's
 // certificate. The returned function restarts the agent.
-func startBehindAgent(t *testing.T) (c *Cluster, restart func()) {
+func startBehindAgent(t *testing.T) (c *harness.Cluster, restart func()) {
 	t.Helper()
-	c = startSecured(t, "m1")
-	m, hidden := c.Members[0], freePort(t)
-	e, _ := rootLoginFor(m.Client)
+	c = harness.StartSecured(t, "m1")
+	m, hidden := c.Members[0], harness.FreePort(t)
+	e, _ := harness.RootLoginFor(m.Client)
 	e.Run(t, "issue", "client", "root")
 	m.Kill()
 	m.Args = append(m.Args, "--listen-client-urls=https://"+hidden)
@@ -38,11 +28,11 @@ func startBehindAgent(t *testing.T) (c *Cluster, restart func()) {
 		"agent", "--data-dir", t.TempDir(), "--endpoints", hidden, "--etcd-listen", m.Client, "--etcd-prefixes", "t,kv/",
 		"--etcd-cert-file", e.Path("m1", "server.crt"), "--etcd-key-file", e.Path("m1", "server.key"),
 	}, e.User("root").ClientFlags("")...)
-	agent := startEndpoint(t, args...)
+	agent := harness.StartEndpoint(t, args...)
 	return c, func() {
 		agent.Signal(t, syscall.SIGTERM)
-		agent.Wait(t, waitTimeout)
-		agent = startEndpoint(t, args...)
+		agent.Wait(t, harness.WaitTimeout)
+		agent = harness.StartEndpoint(t, args...)
 	}
 }
 
@@ -62,16 +52,17 @@ func TestEtcdEndpointHidesAgentIdentityAndSurvivesOutage(t *testing.T) {
 	t.Parallel()
 	c, restart := startBehindAgent(t)
 	m := c.Members[0]
-	e, _ := rootLoginFor(m.Client)
-	cl := connect(t, m.Client)
-	put(t, cl, "kv/k", "secret")
-	get(t, cl, "kv/k", clientv3.WithSerializable())
+	e, _ := harness.RootLoginFor(m.Client)
+	cl := harness.Connect(t, m.Client)
+	harness.Put(t, cl, "kv/k", "secret")
+	harness.Get(t, cl, "kv/k", clientv3.WithSerializable())
 	refused := func(commands ...string) {
 		t.Helper()
 		for want, flags := range map[string][]string{"user name is empty": e.User("root").ClientFlags("")[:2], `certificate "root" cannot authenticate a user through a proxy`: e.User("root").ClientFlags("")} {
 			for _, command := range commands {
 				args := append(strings.Fields("ctl "+command+" --endpoints "+m.Client), flags...)
-				if r := runProgram(t, nil, "", muster, args...); r.code == 0 || !strings.Contains(r.stderr, want) {
+				r := harness.RunProgram(t, nil, "", harness.Muster, args...)
+				if r.Code == 0 || !strings.Contains(r.Stderr, want) {
 					t.Errorf("%s: %+v, want %q", command, r, want)
 				}
 			}
@@ -81,38 +72,40 @@ func TestEtcdEndpointHidesAgentIdentityAndSurvivesOutage(t *testing.T) {
 	m.Kill()
 	restart()
 	refused("get kv/k --consistency s")
-	for _, cl := range []*clientv3.Client{cl, connect(t, m.Client)} {
-		if got := get(t, cl, "kv/k", clientv3.WithSerializable()); keys(got, "kv/") != "k" {
+	for _, cl := range []*clientv3.Client{cl, harness.Connect(t, m.Client)} {
+		if got := harness.Get(t, cl, "kv/k", clientv3.WithSerializable()); keys(got, "kv/") != "k" {
 			t.Errorf("without the cluster: %v", got)
 		}
 	}
 	m.Start(t)
-	eventually(t, "the same client writes again", func() bool {
-		_, err := cl.Put(within(t, waitTimeout), "kv/k", "new")
+	harness.Eventually(t, "the same client writes again", func() bool {
+		_, err := cl.Put(harness.Within(t, harness.WaitTimeout), "kv/k", "new")
 		return err == nil
 	})
 }
 
 func TestEtcdEndpointFailsOverFromHungOrDeadMembers(t *testing.T) {
 	t.Parallel()
-	c, address := startCluster(t, 3), freePort(t)
-	startEndpoint(t, "agent", "--data-dir", t.TempDir(), "--endpoints", strings.Join(c.Endpoints(), ","), "--etcd-listen", address)
-	cl, direct := connect(t, address), connect(t, c.Endpoints()...)
-	lease := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(t.Context(), 600)).ID
-	changes := cl.Watch(within(t, 4*waitTimeout), "k", clientv3.WithCreatedNotify())
-	byID := map[uint64]*Member{}
+	c, address := harness.StartCluster(t, 3), harness.FreePort(t)
+	harness.StartEndpoint(t, "agent", "--data-dir", t.TempDir(), "--endpoints",
+		strings.Join(c.Endpoints(), ","), "--etcd-listen", address)
+	cl, direct := harness.Connect(t, address), harness.Connect(t, c.Endpoints()...)
+	lease := harness.Must[*clientv3.LeaseGrantResponse](t)(cl.Grant(t.Context(), 600)).ID
+	changes := cl.Watch(harness.Within(t, 4*harness.WaitTimeout), "k", clientv3.WithCreatedNotify())
+	byID := map[uint64]*harness.Member{}
 	for _, m := range c.Members {
-		byID[statusOf(t, direct, m).Header.MemberId] = m
+		byID[harness.StatusOf(t, direct, m).Header.MemberId] = m
 	}
 	write := func(value string) (header *pb.ResponseHeader) {
-		eventually(t, "a write through the agent", func() bool {
-			r, err := cl.Put(within(t, time.Second), "k", value)
+		harness.Eventually(t, "a write through the agent", func() bool {
+			r, err := cl.Put(harness.Within(t, time.Second), "k", value)
 			if err == nil {
 				header = r.Header
 			}
 			return err == nil
 		})
-		must[*clientv3.LeaseKeepAliveResponse](t)(cl.KeepAliveOnce(within(t, waitTimeout), lease))
+		harness.Must[*clientv3.LeaseKeepAliveResponse](t)(
+			cl.KeepAliveOnce(harness.Within(t, harness.WaitTimeout), lease))
 		return header
 	}
 	watched := byID[(<-changes).Header.MemberId]

@@ -1,4 +1,4 @@
-package e2e
+package etcd
 
 import (
 	"fmt"
@@ -9,14 +9,17 @@ import (
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // These tests cover etcd's less common flags. docs/reference/etcd-flags.md lists all flags.
 
 func TestSeparateHTTPPortAndWALDirectory(t *testing.T) {
-	web, home := freePort(t), t.TempDir()
+	web, home := harness.FreePort(t), t.TempDir()
 	logFile := filepath.Join(home, "log.json")
-	m := newMember(t, "m1", "--listen-client-http-urls=http://"+web, "--cors=https://console.example", "--socket-reuse-port",
+	m := harness.NewMember(t, "m1", "--listen-client-http-urls=http://"+web,
+		"--cors=https://console.example", "--socket-reuse-port",
 		"--log-outputs=stderr,"+logFile, "--snapshot-count=10", "--snapshot-catchup-entries=1000")
 	plain := m.Args
 	m.Args = append(plain, "--wal-dir="+filepath.Join(home, "wal"))
@@ -26,7 +29,8 @@ func TestSeparateHTTPPortAndWALDirectory(t *testing.T) {
 	}
 
 	ask := func(address, origin string) (*http.Response, error) {
-		req, err := http.NewRequestWithContext(within(t, waitTimeout), http.MethodGet, "http://"+address+"/version", http.NoBody)
+		req, err := http.NewRequestWithContext(harness.Within(t, harness.WaitTimeout), http.MethodGet,
+			"http://"+address+"/version", http.NoBody)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -46,11 +50,11 @@ func TestSeparateHTTPPortAndWALDirectory(t *testing.T) {
 		t.Errorf("the gRPC port answers HTTP/1 requests: %v", resp.Status)
 	}
 
-	cl := connect(t, m.Client)
+	cl := harness.Connect(t, m.Client)
 	for i := range 30 {
-		put(t, cl, fmt.Sprint("k", i), "v")
+		harness.Put(t, cl, fmt.Sprint("k", i), "v")
 	}
-	if err := m.AwaitLine(within(t, waitTimeout), "saved snapshot"); err != nil {
+	if err := m.AwaitLine(harness.Within(t, harness.WaitTimeout), "saved snapshot"); err != nil {
 		t.Errorf("--snapshot-count: %v", err)
 	}
 	if b, err := os.ReadFile(logFile); err != nil || !strings.Contains(string(b), "ready to serve client requests") {
@@ -60,7 +64,7 @@ func TestSeparateHTTPPortAndWALDirectory(t *testing.T) {
 	m.Stop(t)
 	m.Args = plain // omit --wal-dir: the data directory records the log's location
 	m.Start(t)
-	if resp := get(t, cl, "k29"); len(resp.Kvs) != 1 {
+	if resp := harness.Get(t, cl, "k29"); len(resp.Kvs) != 1 {
 		t.Errorf("after a restart: %v", resp)
 	}
 	if files, err := os.ReadDir(filepath.Join(home, "wal")); err != nil || len(files) == 0 {
@@ -69,26 +73,29 @@ func TestSeparateHTTPPortAndWALDirectory(t *testing.T) {
 }
 
 func TestBootstrapWithDiscoveryToken(t *testing.T) {
-	registry := startCluster(t, 1).Members[0]
-	put(t, connect(t, registry.Client), "/_etcd/registry/new/_config/size", "3")
-	c := &Cluster{}
+	registry := harness.StartCluster(t, 1).Members[0]
+	harness.Put(t, harness.Connect(t, registry.Client), "/_etcd/registry/new/_config/size", "3")
+	c := &harness.Cluster{}
 	for i := range 3 {
-		m := newMember(t, fmt.Sprintf("m%d", i+1), "--discovery-token=new", "--discovery-endpoints="+registry.Client)
+		m := harness.NewMember(t, fmt.Sprintf("m%d", i+1), "--discovery-token=new",
+			"--discovery-endpoints="+registry.Client)
 		c.Members = append(c.Members, m)
 		m.Launch(t)
 	}
 	for _, m := range c.Members {
 		m.AwaitReady(t)
 	}
-	members := must[*clientv3.MemberListResponse](t)(connect(t, c.Members[0].Client).MemberList(within(t, waitTimeout)))
+	members := harness.Must[*clientv3.MemberListResponse](t)(
+		harness.Connect(t, c.Members[0].Client).MemberList(harness.Within(t, harness.WaitTimeout)))
 	if len(members.Members) != 3 {
 		t.Errorf("%v", members.Members)
 	}
 
-	late := newMember(t, "m4", "--discovery-token=new", "--discovery-endpoints="+registry.Client)
+	late := harness.NewMember(t, "m4", "--discovery-token=new", "--discovery-endpoints="+registry.Client)
 	late.Launch(t)
-	if state := late.Wait(t, waitTimeout); state.ExitCode() != 1 || !strings.Contains(late.Log(), "already has all 3 initial members") {
-		t.Errorf("a fourth: %v\n%s", state, tail(late.Log()))
+	state := late.Wait(t, harness.WaitTimeout)
+	if state.ExitCode() != 1 || !strings.Contains(late.Log(), "already has all 3 initial members") {
+		t.Errorf("a fourth: %v\n%s", state, harness.Tail(late.Log()))
 	}
 
 	// A member that already has data can restart although the discovery cluster is down.

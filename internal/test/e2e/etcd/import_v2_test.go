@@ -1,4 +1,4 @@
-package e2e
+package etcd
 
 import (
 	"encoding/json"
@@ -14,6 +14,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
@@ -25,7 +26,7 @@ type oldEtcd struct {
 }
 
 func startOldEtcd(t *testing.T, flags ...string) *oldEtcd {
-	e := &oldEtcd{dir: t.TempDir(), url: "http://" + freePort(t), peer: "http://" + freePort(t)}
+	e := &oldEtcd{dir: t.TempDir(), url: "http://" + harness.FreePort(t), peer: "http://" + harness.FreePort(t)}
 	e.start(t, flags...)
 	return e
 }
@@ -45,16 +46,16 @@ func (e *oldEtcd) start(t *testing.T, flags ...string) {
 		cmd.Wait()
 	}
 	t.Cleanup(e.stop)
-	eventually(t, "etcd serves", func() bool {
+	harness.Eventually(t, "etcd serves", func() bool {
 		r, err := http.Get(e.url + "/health")
 		return err == nil && r.Body.Close() == nil && r.StatusCode == http.StatusOK
 	})
 }
 
 // importInto stops etcd and imports its directory for m.
-func (e *oldEtcd) importInto(t *testing.T, m *Member, flags ...string) result {
+func (e *oldEtcd) importInto(t *testing.T, m *harness.Member, flags ...string) harness.Result {
 	e.stop()
-	return runProgram(t, nil, "", muster, append([]string{
+	return harness.RunProgram(t, nil, "", harness.Muster, append([]string{
 		"import", e.dir, "--data-dir=" + m.Dir, "--name=m1", "--initial-advertise-peer-urls=http://" + m.Peer,
 	}, flags...)...)
 }
@@ -71,15 +72,15 @@ type listedV2Node struct {
 func callV2(t *testing.T, url, request string) (int, *listedV2Node) {
 	t.Helper()
 	words := append(strings.SplitN(request, " ", 3), "")
-	q := must[*http.Request](t)(http.NewRequest(words[0], url+"/v2"+words[1], strings.NewReader(words[2])))
+	q := harness.Must[*http.Request](t)(http.NewRequest(words[0], url+"/v2"+words[1], strings.NewReader(words[2])))
 	q.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	if strings.HasPrefix(words[2], "{") {
 		q.Header.Set("Content-Type", "application/json")
 	}
-	r := must[*http.Response](t)(http.DefaultClient.Do(q))
+	r := harness.Must[*http.Response](t)(http.DefaultClient.Do(q))
 	defer r.Body.Close()
 	var reply struct{ Node listedV2Node }
-	json.Unmarshal(must[[]byte](t)(io.ReadAll(r.Body)), &reply) // only the replies for keys have a node
+	json.Unmarshal(harness.Must[[]byte](t)(io.ReadAll(r.Body)), &reply) // only the replies for keys have a node
 	return r.StatusCode, &reply.Node
 }
 
@@ -115,14 +116,14 @@ func TestImportedV2KeysReadAsInEtcd(t *testing.T) {
 				"PUT /keys/session dir=true&ttl=3600", "PUT /keys/session/k value=5", "PUT /keys/only/k ttl=3600")
 
 			// Only the membership changes that etcd accepts count for the names of in-order keys.
-			cl, peer := connect(t, e.url), []string{"http://" + freePort(t)}
-			added := must[*clientv3.MemberAddResponse](t)(cl.MemberAddAsLearner(t.Context(), peer))
-			for _, urls := range [][]string{peer, {"http://" + freePort(t)}} {
+			cl, peer := harness.Connect(t, e.url), []string{"http://" + harness.FreePort(t)}
+			added := harness.Must[*clientv3.MemberAddResponse](t)(cl.MemberAddAsLearner(t.Context(), peer))
+			for _, urls := range [][]string{peer, {"http://" + harness.FreePort(t)}} {
 				if _, err := cl.MemberAddAsLearner(t.Context(), urls); err == nil {
 					t.Fatal("etcd added a second learner")
 				}
 			}
-			must[*clientv3.MemberRemoveResponse](t)(cl.MemberRemove(t.Context(), added.Member.ID))
+			harness.Must[*clientv3.MemberRemoveResponse](t)(cl.MemberRemove(t.Context(), added.Member.ID))
 			writeV2(t, e.url, "POST /keys/queue value=b&ttl=3600", "POST /keys/queue value=c")
 			_, last := callV2(t, e.url, "POST /keys/queue value=taken")
 			writeV2(t, e.url, "DELETE /keys"+last.Key)
@@ -132,13 +133,13 @@ func TestImportedV2KeysReadAsInEtcd(t *testing.T) {
 				_, hidden := callV2(t, url, "GET /keys/app/_hidden")
 				return append(all.flatten(), hidden.flatten()...)
 			}
-			want, m := list(e.url), newMember(t, "m1")
-			if r := e.importInto(t, m); r.code != 0 || !strings.Contains(r.stdout, ", 8 v2 keys\n") {
-				t.Fatalf("exit code %d, %s%s", r.code, r.stdout, r.stderr)
+			want, m := list(e.url), harness.NewMember(t, "m1")
+			if r := e.importInto(t, m); r.Code != 0 || !strings.Contains(r.Stdout, ", 8 v2 keys\n") {
+				t.Fatalf("exit code %d, %s%s", r.Code, r.Stdout, r.Stderr)
 			}
 			m.Start(t)
-			cl, url := connect(t, m.Client), "http://"+m.Client
-			session := get(t, cl, "/session/").Kvs[0]
+			cl, url := harness.Connect(t, m.Client), "http://"+m.Client
+			session := harness.Get(t, cl, "/session/").Kvs[0]
 			if got := list(url); !reflect.DeepEqual(got, want) {
 				t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 			}
@@ -147,9 +148,10 @@ func TestImportedV2KeysReadAsInEtcd(t *testing.T) {
 			}
 
 			// The revision before the first key has no write.
-			must[*clientv3.CompactResponse](t)(cl.Compact(t.Context(), get(t, cl, "/app/z").Kvs[0].CreateRevision-1))
-			for _, lease := range []int64{session.Lease, get(t, cl, "/only/k").Kvs[0].Lease} {
-				must[*clientv3.LeaseRevokeResponse](t)(cl.Revoke(t.Context(), clientv3.LeaseID(lease)))
+			harness.Must[*clientv3.CompactResponse](t)(cl.Compact(t.Context(),
+				harness.Get(t, cl, "/app/z").Kvs[0].CreateRevision-1))
+			for _, lease := range []int64{session.Lease, harness.Get(t, cl, "/only/k").Kvs[0].Lease} {
+				harness.Must[*clientv3.LeaseRevokeResponse](t)(cl.Revoke(t.Context(), clientv3.LeaseID(lease)))
 			}
 			for key, want := range map[string]int{"/session/k": 404, "/only/k": 404, "/only": 200, "/app/z": 200} {
 				if status, _ := callV2(t, url, "GET /keys"+key); status != want {
@@ -162,39 +164,39 @@ func TestImportedV2KeysReadAsInEtcd(t *testing.T) {
 
 func TestARefusedImportSucceedsAfterItsRemedy(t *testing.T) {
 	t.Parallel()
-	e, m := startOldEtcd(t), newMember(t, "m1")
-	cl := connect(t, e.url)
-	put(t, cl, "/app/v3", "old")
-	put(t, cl, "kept", "1")
+	e, m := startOldEtcd(t), harness.NewMember(t, "m1")
+	cl := harness.Connect(t, e.url)
+	harness.Put(t, cl, "/app/v3", "old")
+	harness.Put(t, cl, "kept", "1")
 	writeV2(t, e.url, "PUT /keys/app/v2 value=secret",
 		`PUT /auth/users/root {"user": "root", "password": "v2"}`, "PUT /auth/enable")
-	requireRefusal(t, e.importInto(t, m), 1, "only v2 authentication", "etcdctl auth enable", "--skip-v2")
+	harness.RequireRefusal(t, e.importInto(t, m), 1, "only v2 authentication", "etcdctl auth enable", "--skip-v2")
 
 	e.start(t)
-	cl = connect(t, e.url)
-	must[*clientv3.AuthUserAddResponse](t)(cl.UserAdd(t.Context(), "root", "v3"))
-	must[*clientv3.AuthUserGrantRoleResponse](t)(cl.UserGrantRole(t.Context(), "root", "root"))
-	must[*clientv3.AuthEnableResponse](t)(cl.AuthEnable(t.Context()))
-	requireRefusal(t, e.importInto(t, m), 1, "top-level folder", "/app", "delete the keys", "--skip-v2")
-	r := e.importInto(t, newMember(t, "m1"), "--skip-v2")
-	if r.code != 0 || !strings.Contains(r.stderr, "1 v2 key left") {
-		t.Errorf("with --skip-v2: exit code %d, %s%s", r.code, r.stdout, r.stderr)
+	cl = harness.Connect(t, e.url)
+	harness.Must[*clientv3.AuthUserAddResponse](t)(cl.UserAdd(t.Context(), "root", "v3"))
+	harness.Must[*clientv3.AuthUserGrantRoleResponse](t)(cl.UserGrantRole(t.Context(), "root", "root"))
+	harness.Must[*clientv3.AuthEnableResponse](t)(cl.AuthEnable(t.Context()))
+	harness.RequireRefusal(t, e.importInto(t, m), 1, "top-level folder", "/app", "delete the keys", "--skip-v2")
+	r := e.importInto(t, harness.NewMember(t, "m1"), "--skip-v2")
+	if r.Code != 0 || !strings.Contains(r.Stderr, "1 v2 key left") {
+		t.Errorf("with --skip-v2: exit code %d, %s%s", r.Code, r.Stdout, r.Stderr)
 	}
 
 	asRoot := func(endpoint string) *clientv3.Client {
-		cl := must[*clientv3.Client](t)(clientv3.New(clientv3.Config{
-			Endpoints: []string{endpoint}, Username: "root", Password: "v3", DialTimeout: waitTimeout,
+		cl := harness.Must[*clientv3.Client](t)(clientv3.New(clientv3.Config{
+			Endpoints: []string{endpoint}, Username: "root", Password: "v3", DialTimeout: harness.WaitTimeout,
 		}))
 		t.Cleanup(func() { cl.Close() })
 		return cl
 	}
 	e.start(t)
-	must[*clientv3.DeleteResponse](t)(asRoot(e.url).Delete(t.Context(), "/app/v3"))
-	if r := e.importInto(t, m); r.code != 0 {
-		t.Fatalf("exit code %d, %s%s", r.code, r.stdout, r.stderr)
+	harness.Must[*clientv3.DeleteResponse](t)(asRoot(e.url).Delete(t.Context(), "/app/v3"))
+	if r := e.importInto(t, m); r.Code != 0 {
+		t.Fatalf("exit code %d, %s%s", r.Code, r.Stdout, r.Stderr)
 	}
 	m.Start(t)
-	if kvs := get(t, asRoot(m.Client), "kept", clientv3.WithRev(3)).Kvs; len(kvs) != 1 {
+	if kvs := harness.Get(t, asRoot(m.Client), "kept", clientv3.WithRev(3)).Kvs; len(kvs) != 1 {
 		t.Errorf("the v3 history has %v", kvs)
 	}
 	if _, n := callV2(t, "http://root:v3@"+m.Client, "GET /keys/app/v2"); n.Value != "secret" {

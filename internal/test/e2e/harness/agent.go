@@ -1,112 +1,124 @@
-package e2e
+package harness
 
 import (
-	"fmt"
-	"io"
 	"net"
-	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
-	"time"
-
-	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// An agentHost runs an agent with all of its listeners enabled. The agent can be restarted with the
+// An AgentHost runs an agent with all of its listeners enabled. The agent can be restarted with the
 // binary of another release.
-type agentHost struct {
-	dir                     string // holds agent.yaml, the data directory and rendered files
-	dns, http, consul, etcd string
-	*process
+type AgentHost struct {
+	Dir                     string // holds agent.yaml, the data directory and rendered files
+	DNS, HTTP, Consul, Etcd string
+	*Process
 }
 
-func newAgentHost(t *testing.T, dir, config string) *agentHost {
+// NewAgentHost writes config to agent.yaml in dir, and chooses the listeners' addresses.
+func NewAgentHost(t *testing.T, dir, config string) *AgentHost {
 	t.Helper()
 	if err := os.WriteFile(filepath.Join(dir, "agent.yaml"), []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	loopback := func() string {
-		_, port, _ := net.SplitHostPort(freePort(t))
+		_, port, _ := net.SplitHostPort(FreePort(t))
 		return "127.0.0.1:" + port
 	}
-	return &agentHost{dir: dir, dns: loopback(), http: loopback(), consul: loopback(), etcd: loopback()}
+	return &AgentHost{Dir: dir, DNS: loopback(), HTTP: loopback(), Consul: loopback(), Etcd: loopback()}
 }
 
-// start runs the agent from binary and waits until its control socket responds.
-func (h *agentHost) start(t *testing.T, binary string, endpoints ...string) {
+// Start runs the agent from binary and waits until its control socket responds.
+func (h *AgentHost) Start(t *testing.T, binary string, endpoints ...string) {
 	t.Helper()
-	p := start(t, program.NewOutput(), h.dir, nil, binary, "agent", "--config=agent.yaml", "--data-dir=agent",
-		"--endpoints", strings.Join(endpoints, ","), "--dns-listen", h.dns, "--http-listen", h.http,
-		"--consul-listen", h.consul, "--etcd-listen", h.etcd)
-	h.process = p
+	p := Start(t, program.NewOutput(), h.Dir, nil, binary, "agent", "--config=agent.yaml", "--data-dir=agent",
+		"--endpoints", strings.Join(endpoints, ","), "--dns-listen", h.DNS, "--http-listen", h.HTTP,
+		"--consul-listen", h.Consul, "--etcd-listen", h.Etcd)
+	h.Process = p
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("log of the agent %s:\n%s", binary, tail(p.Log()))
+			t.Logf("log of the agent %s:\n%s", binary, Tail(p.Log()))
 		}
 	})
-	eventually(t, "the agent has started", func() bool {
-		return runProgram(t, nil, "", binary, "agent", "status", "--data-dir", filepath.Join(h.dir, "agent")).code == 0
+	Eventually(t, "the agent has started", func() bool {
+		return RunProgram(t, nil, "", binary, "agent", "status", "--data-dir", filepath.Join(h.Dir, "agent")).Code == 0
 	})
 }
 
-func (h *agentHost) stop(t *testing.T) {
+// Stop sends SIGTERM to the agent, and waits until it exits.
+func (h *AgentHost) Stop(t *testing.T) {
 	t.Helper()
 	h.Signal(t, syscall.SIGTERM)
-	h.Wait(t, waitTimeout)
+	h.Wait(t, WaitTimeout)
 }
 
-// rendered returns the contents of the file "out", or "" if it does not exist.
-func (h *agentHost) rendered() string {
-	text, _ := os.ReadFile(filepath.Join(h.dir, "out"))
+// Rendered returns the contents of the file "out", or "" if it does not exist.
+func (h *AgentHost) Rendered() string {
+	text, _ := os.ReadFile(filepath.Join(h.Dir, "out"))
 	return string(text)
 }
 
-// awaitAddresses waits until a DNS query for name returns exactly the addresses in want, which must
-// be sorted.
-func awaitAddresses(t *testing.T, server, name string, want ...string) {
-	t.Helper()
-	eventually(t, fmt.Sprintf("%s resolves to %v", name, want), func() bool {
-		c := dns.Client{Timeout: time.Second}
-		r, _, err := c.Exchange(new(dns.Msg).SetQuestion(dns.Fqdn(name), dns.TypeA), server)
-		if err != nil || r.Rcode == dns.RcodeServerFailure {
-			return false
-		}
-		var got []string
-		for _, rr := range r.Answer {
-			if a, ok := rr.(*dns.A); ok {
-				got = append(got, a.A.String())
-			}
-		}
-		slices.Sort(got)
-		return slices.Equal(got, want)
-	})
+// ClientAgent is an agent that serves etcd's API and HTTP. It keeps its addresses across restarts.
+type ClientAgent struct {
+	Etcd, HTTP string
+	args       []string
+	*Process
 }
 
-// requestAs sends an HTTP request with the credentials in login, which is NAME:PASSWORD or empty.
-func requestAs(t *testing.T, login, method, url, body string) (status int, answer string) {
+// StartClientAgent starts an agent that serves etcd's API and the HTTP API for c.
+func StartClientAgent(t *testing.T, c *Cluster) *ClientAgent {
 	t.Helper()
-	q := must[*http.Request](t)(http.NewRequestWithContext(within(t, waitTimeout), method, "http://"+url, strings.NewReader(body)))
-	if name, password, ok := strings.Cut(login, ":"); ok {
-		q.SetBasicAuth(name, password)
+	a := &ClientAgent{Etcd: FreePort(t), HTTP: FreePort(t)}
+	a.args = []string{
+		"agent", "--data-dir", t.TempDir(), "--endpoints", strings.Join(c.Endpoints(), ","),
+		"--host-record=false", // the test requires that no key or lease is left in the store
+		"--etcd-listen", a.Etcd, "--http-listen", a.HTTP,
 	}
-	q.Close = true
-	r := must[*http.Response](t)(http.DefaultClient.Do(q))
-	defer r.Body.Close()
-	return r.StatusCode, string(must[[]byte](t)(io.ReadAll(r.Body)))
+	a.Start(t)
+	return a
 }
 
-// mustRequest is like requestAs but fails the test if the request does not succeed.
-func mustRequest(t *testing.T, login, method, url, body string) string {
+// Start starts the agent, with the same addresses each time.
+func (a *ClientAgent) Start(t *testing.T) {
 	t.Helper()
-	status, answer := requestAs(t, login, method, url, body)
-	if status >= 300 {
-		t.Fatalf("%s %s: %d %s", method, url, status, answer)
+	a.Process = StartEndpoint(t, a.args...)
+}
+
+// StartMetered is like StartManaged for three members, and returns where they serve their metrics.
+func StartMetered(t *testing.T) (c *ManagedCluster, metricsAddrs []string) {
+	c = NewManaged(t)
+	for i := range 3 {
+		m := c.NewMember(t)
+		join := "--init=" + m.Client
+		if i > 0 {
+			join = "--enroll-file=" + c.TokenFile(t, "--for=member")
+		}
+		metricsAddrs = append(metricsAddrs, FreePort(t))
+		c.Launch(t, m, append(ListenFlags(m), join, "--listen-metrics-urls=http://"+metricsAddrs[i])...)
+		m.AwaitReady(t)
 	}
-	return answer
+	return c, metricsAddrs
+}
+
+// StartGRPCProxy returns the address of a new grpc-proxy.
+func StartGRPCProxy(t *testing.T, args ...string) string {
+	t.Helper()
+	addr, metrics := FreePort(t), FreePort(t)
+	args = append([]string{"grpc-proxy", "start", "--listen-addr", addr, "--metrics-addr", metrics}, args...)
+	Start(t, program.NewOutput(), "", nil, Muster, args...).Await(t, WaitTimeout, "is ready")
+	return addr
+}
+
+// StartEndpoint runs a muster command that serves etcd's API as a proxy, and waits until it is
+// ready.
+func StartEndpoint(t *testing.T, args ...string) *Process {
+	t.Helper()
+	p := Start(t, program.NewOutput(), t.TempDir(), nil, Muster, args...)
+	p.Await(t, WaitTimeout, "agent is ready")
+	t.Cleanup(func() { RequireNoTrace(t, "the etcd endpoint", p.Log()) })
+	return p
 }

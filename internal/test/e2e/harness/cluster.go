@@ -1,50 +1,50 @@
-package e2e
+package harness
 
 import (
 	"context"
-	"net"
+	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc"
 
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
-// waitTimeout bounds operations that take a fraction of a second on an idle machine.
-const waitTimeout = 20 * time.Second
+// Host is the address on which all test processes listen.
+var Host = cluster.Loopback
 
-// host is the address on which all test processes listen.
-var host = cluster.Loopback
-
-func freePort(t *testing.T) string {
+// FreePort reserves a port on Host, and returns its address.
+func FreePort(t *testing.T) string {
 	t.Helper()
-	return cluster.FreeAddrOn(t, host)
+	return cluster.FreeAddrOn(t, Host)
 }
 
 // A Member is a muster server with its own ports and data directory.
 type Member = cluster.Server
 
-// newMember returns a member of the binary under test that has not been started.
-func newMember(t *testing.T, name string, args ...string) *Member {
+// NewMember returns a member of the binary under test that has not been started.
+func NewMember(t *testing.T, name string, args ...string) *Member {
 	t.Helper()
-	return cluster.NewServer(t, muster, host, name, args...)
+	return cluster.NewServer(t, Muster, Host, name, args...)
 }
 
 // A Cluster adds the operations that need etcd's client, which package cluster must not import.
 type Cluster struct{ cluster.Cluster }
 
-// newCluster returns a cluster of n members that have not been started.
-func newCluster(t *testing.T, n int, args ...string) *Cluster {
+// NewCluster returns a cluster of n members that have not been started.
+func NewCluster(t *testing.T, n int, args ...string) *Cluster {
 	t.Helper()
-	return &Cluster{*cluster.New(t, muster, host, n, args...)}
+	return &Cluster{*cluster.New(t, Muster, Host, n, args...)}
 }
 
-// startCluster starts n members and waits until all are ready.
-func startCluster(t *testing.T, n int, args ...string) *Cluster {
+// StartCluster starts n members and waits until all are ready.
+func StartCluster(t *testing.T, n int, args ...string) *Cluster {
 	t.Helper()
-	c := newCluster(t, n, args...)
+	c := NewCluster(t, n, args...)
 	c.StartAll(t)
 	return c
 }
@@ -53,9 +53,9 @@ func startCluster(t *testing.T, n int, args ...string) *Cluster {
 func (c *Cluster) Leader(t *testing.T, cl *clientv3.Client) *Member {
 	t.Helper()
 	var leader *Member
-	eventually(t, "a member leads", func() bool {
+	Eventually(t, "a member leads", func() bool {
 		for _, m := range c.Members {
-			st, err := memberStatus(t, cl, m)
+			st, err := MemberStatus(t, cl, m)
 			if err == nil && st.Leader != 0 && st.Leader == st.Header.MemberId {
 				leader = m
 				return true
@@ -69,14 +69,14 @@ func (c *Cluster) Leader(t *testing.T, cl *clientv3.Client) *Member {
 // MakeLeader transfers leadership to m and waits for the transfer to finish.
 func (c *Cluster) MakeLeader(t *testing.T, cl *clientv3.Client, m *Member) {
 	t.Helper()
-	eventually(t, m.Name+" leads", func() bool {
+	Eventually(t, m.Name+" leads", func() bool {
 		leader := c.Leader(t, cl)
 		if leader == m {
 			return true
 		}
-		st, err := memberStatus(t, cl, m)
+		st, err := MemberStatus(t, cl, m)
 		if err == nil {
-			_, err = connect(t, leader.Client).MoveLeader(within(t, 5*time.Second), st.Header.MemberId)
+			_, err = Connect(t, leader.Client).MoveLeader(Within(t, 5*time.Second), st.Header.MemberId)
 		}
 		return err == nil
 	})
@@ -86,57 +86,74 @@ func (c *Cluster) MakeLeader(t *testing.T, cl *clientv3.Client, m *Member) {
 func (c *Cluster) CatchUp(t *testing.T) {
 	t.Helper()
 	for _, m := range c.Members {
-		cl := connect(t, m.Client)
-		eventually(t, m.Name+" answers a linearizable read", func() bool {
-			_, err := cl.Get(within(t, time.Second), "x")
+		cl := Connect(t, m.Client)
+		Eventually(t, m.Name+" answers a linearizable read", func() bool {
+			_, err := cl.Get(Within(t, time.Second), "x")
 			return err == nil
 		})
 	}
 }
 
-func memberStatus(t *testing.T, cl *clientv3.Client, m *Member) (*clientv3.StatusResponse, error) {
+// MemberStatus returns the status of m, or an error if m does not answer within a second.
+func MemberStatus(t *testing.T, cl *clientv3.Client, m *Member) (*clientv3.StatusResponse, error) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	return cl.Status(ctx, m.Client)
 }
 
-// statusOf returns the status of a running member. Its timeout is long enough for a busy machine.
-func statusOf(t *testing.T, cl *clientv3.Client, m *Member) *clientv3.StatusResponse {
+// StatusOf returns the status of a running member. Its timeout is long enough for a busy machine.
+func StatusOf(t *testing.T, cl *clientv3.Client, m *Member) *clientv3.StatusResponse {
 	t.Helper()
-	return must[*clientv3.StatusResponse](t)(cl.Status(within(t, waitTimeout), m.Client))
+	return Must[*clientv3.StatusResponse](t)(cl.Status(Within(t, WaitTimeout), m.Client))
 }
 
-// connect returns an official etcd client for the endpoints.
-func connect(t *testing.T, endpoints ...string) *clientv3.Client {
+// SlowElectionFlags prevent spurious elections on a busy machine.
+var SlowElectionFlags = []string{"--heartbeat-interval=100", "--election-timeout=2000"}
+
+// StartStableCluster is like StartCluster, with SlowElectionFlags.
+func StartStableCluster(t *testing.T, n int, args ...string) *Cluster {
 	t.Helper()
-	cfg := clientv3.Config{
-		Endpoints: endpoints, DialTimeout: 2 * time.Second, BackoffWaitBetween: 10 * time.Millisecond,
-		DialOptions: []grpc.DialOption{cluster.FastReconnect},
+	return StartCluster(t, n, append(slices.Clone(SlowElectionFlags), args...)...)
+}
+
+// LowHold is a level at which release 0.9.0 can be held, and this release cannot.
+const LowHold = int(machine.Floor) - 1
+
+// HoldAt returns the variable that holds the feature level.
+func HoldAt(level int) string { return fmt.Sprint("MUSTER_MAX_FEATURE_LEVEL=", level) }
+
+// RequireSameHistory checks that the members have the same hash. It compares them at one revision,
+// because agents and members may write in the meantime.
+func (c *Cluster) RequireSameHistory(t *testing.T) {
+	t.Helper()
+	revision := Get(t, Connect(t, c.Endpoints()...), "x").Header.Revision
+	c.CatchUp(t)
+	if all := DistinctHashes(t, c.Endpoints(), revision); len(all) != 1 {
+		t.Errorf("at revision %d the members have the hashes %v", revision, all)
 	}
-	if e, ok := rootLoginFor(endpoints[0]); ok {
-		e.configure(t, &cfg)
-	}
-	cl, err := clientv3.New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { cl.Close() })
-	return cl
 }
 
-func withDialer(dial func(context.Context, string) (net.Conn, error)) []grpc.DialOption {
-	return []grpc.DialOption{grpc.WithContextDialer(dial)}
-}
-
-func eventually(t *testing.T, what string, cond func() bool) {
+// DistinctHashes returns the endpoints' distinct hashes at a revision, or at each one's latest if it is 0.
+func DistinctHashes(t *testing.T, endpoints []string, revision int64) map[string]bool {
 	t.Helper()
-	cluster.Eventually(t, waitTimeout, 5*time.Millisecond, what, cond)
+	r := RunProgram(t, nil, "", Muster, "ctl", "--endpoints="+strings.Join(endpoints, ","),
+		"endpoint", "hashkv", fmt.Sprintf("--rev=%d", revision), "--write-out=simple")
+	if r.Code != 0 {
+		t.Fatalf("hashkv: %s", r.Stderr)
+	}
+	all := map[string]bool{}
+	for _, line := range strings.Split(strings.TrimSpace(r.Stdout), "\n") {
+		fields := strings.Split(line, ", ")
+		if len(fields) < 2 {
+			t.Fatalf("unexpected hashkv output %q", line)
+		}
+		all[fields[1]] = true
+	}
+	return all
 }
 
-// within returns a context that times out after d.
-func within(t *testing.T, d time.Duration) context.Context {
+// RequireStartFails runs a member and checks that it refuses to start.
+func RequireStartFails(t *testing.T, m *Member, code int, wants ...string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), d)
-	t.Cleanup(cancel)
-	return ctx
+	RequireRefusal(t, RunProgram(t, nil, "", Muster, m.CommandArgs()...), code, wants...)
 }

@@ -1,48 +1,37 @@
-package e2e
+package harness
 
 import (
 	"flag"
-	"fmt"
-	"os"
+	"slices"
+	"strings"
+	"sync"
 	"testing"
 
 	"go.uber.org/goleak"
 
+	"github.com/musterhq/muster/internal/identity/certclock"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
-// muster is the path of the binary under test. TestMain sets it.
-var muster string
+var buildWithTestClock = sync.OnceValues(func() (string, error) { return cluster.BuildWithTag("testclock") })
 
-func TestMain(m *testing.M) {
-	if os.Getenv(goClientEnv) != "" {
-		if err := runGoClient(os.Args[1]); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-		return
+// obeyingClock returns the program to run in place of path with the environment env. If env shifts
+// the clock of certificates, the binary under test is replaced by one that has the test clock.
+func obeyingClock(t *testing.T, path string, env []string) string {
+	t.Helper()
+	if path != Muster || !slices.ContainsFunc(env, func(v string) bool {
+		return strings.HasPrefix(v, certclock.Variable+"=")
+	}) {
+		return path
 	}
+	return Must[string](t)(buildWithTestClock())
+}
 
-	if spec := os.Getenv(recipeWorkerEnv); spec != "" {
-		os.Exit(recipeWorker(spec)) // a client process of the recipe tests
-	}
-	if os.Getenv(consumerEnv) != "" {
-		if err := runConsumer(); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-		return
-	}
-	if spec := os.Getenv(floodEnv); spec != "" {
-		os.Exit(floodWorker(spec)) // the load generator of the overload tests
-	}
-	if spec := os.Getenv(heavyEnv); spec != "" {
-		os.Exit(heavyWorker(spec)) // the heavy user of the fairness test
-	}
-	if spec := os.Getenv(crowdEnv); spec != "" {
-		os.Exit(crowdWorker(spec)) // the hosts that enroll at once
-	}
-	flag.Set("test.parallel", "5") // the parallel tests mostly wait for timers
+// Muster is the path of the binary under test. Main sets it.
+var Muster string
+
+// Main runs a package's tests and exits. It fails if they leave a process or goroutine behind.
+func Main(m *testing.M) {
 	flag.Parse()
-	goleak.VerifyTestMain(cluster.Suite{M: m, Binary: &muster})
+	goleak.VerifyTestMain(cluster.Suite{M: m, Binary: &Muster})
 }

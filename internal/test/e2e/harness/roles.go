@@ -1,4 +1,4 @@
-package e2e
+package harness
 
 import (
 	"fmt"
@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// The names "big" are those that servedRoutes puts in its paths.
+	// The names "big" are those that ServedRoutes puts in its paths.
 	matrixInstance = keyspace.Instances + "default/big/big"
 	secretKey      = "big"
 	secretValue    = "hunter2!!"
@@ -30,34 +30,34 @@ const (
 var operatorWrites = strings.Fields(
 	"/muster/v1/ovr/ /muster/v1/ovr-node/ /muster/v1/note/ /muster/v1/note-node/ /muster/vanished/")
 
-// A roleMatrix is a member with one client for each of the roles operator, auditor and metrics. The
+// A RoleMatrix is a member with one client for each of the roles operator, auditor and metrics. The
 // last is the baseline: what it may do, any reader of the registry may.
-type roleMatrix struct {
-	*managedCluster
-	clients map[string]certUser // by role; "default" is the administrator
+type RoleMatrix struct {
+	*ManagedCluster
+	clients map[string]CertUser // by role; "default" is the administrator
 	secrets []string
 }
 
-// startRoleMatrix starts a member from the given binary. The commands are those of the current release.
-func startRoleMatrix(t *testing.T, binary string) *roleMatrix {
-	c := newManaged(t, "--log-level=debug", "--enable-v2", "--enable-pprof")
+// StartRoleMatrix starts a member from the given binary. The commands are those of the current release.
+func StartRoleMatrix(t *testing.T, binary string) *RoleMatrix {
+	c := NewManaged(t, "--log-level=debug", "--enable-v2", "--enable-pprof")
 	c.Binary = binary
 	m := c.NewMember(t)
-	c.Launch(t, m, append(listenFlags(m), "--init="+m.Client)...)
+	c.Launch(t, m, append(ListenFlags(m), "--init="+m.Client)...)
 	m.AwaitReady(t)
 
-	x := &roleMatrix{managedCluster: c, clients: map[string]certUser{}}
+	x := &RoleMatrix{ManagedCluster: c, clients: map[string]CertUser{}}
 	for _, role := range []string{"default", "operator", "auditor", "metrics"} {
 		if role != "default" {
 			c.Ctl(t, "role", "add", role, "--for", role)
 			token := c.TokenFile(t, "--for=client", "--name", role, "--role", role)
 			c.Ctl(t, "enroll", "--enroll-file", token, "--profile", role)
 		}
-		x.clients[role] = dialWithCert(t, m, profileTLS(t, c.Profile(role)))
+		x.clients[role] = DialWithCert(t, m, ProfileTLS(t, c.Profile(role)))
 	}
 
 	leases := pb.NewLeaseClient(x.clients["default"])
-	must[*pb.LeaseGrantResponse](t)(leases.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: secretLease, TTL: 3600}))
+	Must[*pb.LeaseGrantResponse](t)(leases.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: secretLease, TTL: 3600}))
 	c.Ctl(t, "put", secretKey, secretValue, "--lease", fmt.Sprint(secretLease))
 	c.Ctl(t, "put", "/"+secretKey, secretValue)
 	c.Ctl(t, "quota", "set", secretKey, "--keys=100")
@@ -65,7 +65,7 @@ func startRoleMatrix(t *testing.T, binary string) *roleMatrix {
 	c.Ctl(t, "user", "add", "bob:secret")
 	c.Ctl(t, "user", "grant-role", "bob", "shop")
 	c.Ctl(t, "host-group", "set", "fleet", "--services=big")
-	mustRequest(t, "", "PUT", x.proxyAs(t, "default")+"/v1/services/big/instances/big",
+	MustRequest(t, "", "PUT", x.proxyAs(t, "default")+"/v1/services/big/instances/big",
 		`{"node":"big","ttl":"1h","endpoints":[{"addr":"127.0.0.1","port":1}]}`)
 
 	// These are the value, also in base64, and signs of a password's hash, a key and a token's secret.
@@ -75,8 +75,8 @@ func startRoleMatrix(t *testing.T, binary string) *roleMatrix {
 }
 
 // proxyAs returns a plain HTTP address whose requests reach the member with a role's certificate.
-func (x *roleMatrix) proxyAs(t *testing.T, role string) string {
-	transport := &http.Transport{TLSClientConfig: profileTLS(t, x.Profile(role)), DisableKeepAlives: true}
+func (x *RoleMatrix) proxyAs(t *testing.T, role string) string {
+	transport := &http.Transport{TLSClientConfig: ProfileTLS(t, x.Profile(role)), DisableKeepAlives: true}
 	target := &url.URL{Scheme: "https", Host: x.Members[0].Client}
 	s := httptest.NewServer(&httputil.ReverseProxy{
 		Transport: transport, Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(target) },
@@ -86,18 +86,18 @@ func (x *roleMatrix) proxyAs(t *testing.T, role string) string {
 }
 
 // ctlAs runs `muster ctl` with a role's profile, and requires the exit code and the texts.
-func (x *roleMatrix) ctlAs(t *testing.T, role, args string, code int, texts ...string) string {
+func (x *RoleMatrix) ctlAs(t *testing.T, role, args string, code int, texts ...string) string {
 	t.Helper()
 	r := x.TryCtl(t, append([]string{"--profile", role}, strings.Fields(args)...)...)
-	if r.code != code {
-		t.Errorf("ctl %s as %s: exit code %d, want %d\n%s%s", args, role, r.code, code, r.stdout, r.stderr)
+	if r.Code != code {
+		t.Errorf("ctl %s as %s: exit code %d, want %d\n%s%s", args, role, r.Code, code, r.Stdout, r.Stderr)
 	}
-	wantText(t, r.stdout+r.stderr, texts...)
-	x.requireNoSecret(t, args, r.stdout+r.stderr)
-	return r.stdout
+	WantText(t, r.Stdout+r.Stderr, texts...)
+	x.requireNoSecret(t, args, r.Stdout+r.Stderr)
+	return r.Stdout
 }
 
-func (x *roleMatrix) requireNoSecret(t *testing.T, request, response string) {
+func (x *RoleMatrix) requireNoSecret(t *testing.T, request, response string) {
 	t.Helper()
 	for _, secret := range x.secrets {
 		if strings.Contains(response, secret) {
@@ -107,23 +107,18 @@ func (x *roleMatrix) requireNoSecret(t *testing.T, request, response string) {
 }
 
 // protected describes everything that neither role may change.
-func (x *roleMatrix) protected(t *testing.T) string {
+func (x *RoleMatrix) protected(t *testing.T) string {
 	admin := x.clients["default"]
 	text := x.Ctl(t, "settings") + x.Ctl(t, "token", "list") + x.Ctl(t, "member", "list") + x.Ctl(t, "alarm", "list")
 	for _, key := range []string{secretKey, "/" + secretKey, matrixInstance} {
-		text += fmt.Sprintln(key, admin.get(t, key).GetModRevision())
+		text += fmt.Sprintln(key, admin.Get(t, key).GetModRevision())
 	}
-	return text + fmt.Sprint(must[*pb.AuthStatusResponse](t)(
+	return text + fmt.Sprint(Must[*pb.AuthStatusResponse](t)(
 		pb.NewAuthClient(admin).AuthStatus(t.Context(), &pb.AuthStatusRequest{})).AuthRevision)
 }
 
-func TestOperatorsAndAuditorsCanDoTheirWorkAndNoMore(t *testing.T) {
-	t.Parallel()
-	startRoleMatrix(t, muster).check(t)
-}
-
-// check also runs against the last release, in TestClustersAreUpgradedUnderLoad.
-func (x *roleMatrix) check(t *testing.T) {
+// Check also runs against the last release, in TestClustersAreUpgradedUnderLoad.
+func (x *RoleMatrix) Check(t *testing.T) {
 	before := x.protected(t)
 	for name, check := range map[string]func(*testing.T){
 		"operator": x.checkOperator, "auditor": x.checkAuditor,
@@ -138,7 +133,7 @@ func (x *roleMatrix) check(t *testing.T) {
 	}
 }
 
-func (x *roleMatrix) checkOperator(t *testing.T) {
+func (x *RoleMatrix) checkOperator(t *testing.T) {
 	x.Ctl(t, "put", keyspace.Vanished+"default/old", "{}")
 	for _, args := range []string{
 		"service drain big/big", "service show big", "service resume big/big", "explain service big",
@@ -155,14 +150,14 @@ func (x *roleMatrix) checkOperator(t *testing.T) {
 	x.ctlAs(t, "metrics", "node resume big", 1, "/muster/v1/note-node/big", "--for operator")
 }
 
-func (x *roleMatrix) checkAuditor(t *testing.T) {
+func (x *RoleMatrix) checkAuditor(t *testing.T) {
 	now, file := x.Ctl(t, "settings"), filepath.Join(t.TempDir(), "next.yaml")
 	write := func(text string) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	wantText(t, now, "for: operator", "for: auditor")
+	WantText(t, now, "for: operator", "for: auditor")
 	write(strings.ReplaceAll(now, "[shop/]", "[shop/, cart/]"))
 	want := x.ctlAs(t, "default", "apply -w json "+file, 0, "cart/")
 	x.ctlAs(t, "auditor", "apply --yes "+file, 1, "root role")
@@ -192,7 +187,7 @@ func (x *roleMatrix) checkAuditor(t *testing.T) {
 }
 
 // checkKeys tries to read and write each kind of key.
-func (x *roleMatrix) checkKeys(t *testing.T) {
+func (x *RoleMatrix) checkKeys(t *testing.T) {
 	private := []string{secretKey, "/muster/consul/", keyspace.Links, "_muster/"}
 	prefixes := []string{secretKey, keyspace.Root, keyspace.DNSRecords, keyspace.WaiterMarks, "_muster/config/"}
 	for _, kind := range keyspace.Kinds {
@@ -202,11 +197,11 @@ func (x *roleMatrix) checkKeys(t *testing.T) {
 		for _, prefix := range prefixes {
 			key, client := []byte(path.Join(prefix, "default/x/y")), x.clients[role]
 			if slices.ContainsFunc(private, func(p string) bool { return strings.HasPrefix(prefix, p) }) {
-				requireDenied(t, client, "etcdserverpb.KV/Range", &pb.RangeRequest{Key: key})
+				RequireDenied(t, client, "etcdserverpb.KV/Range", &pb.RangeRequest{Key: key})
 			}
 			if role != "operator" || !slices.Contains(operatorWrites, prefix) {
-				requireDenied(t, client, "etcdserverpb.KV/Put", &pb.PutRequest{Key: key})
-				requireDenied(t, client, "etcdserverpb.KV/DeleteRange", &pb.DeleteRangeRequest{Key: key})
+				RequireDenied(t, client, "etcdserverpb.KV/Put", &pb.PutRequest{Key: key})
+				RequireDenied(t, client, "etcdserverpb.KV/DeleteRange", &pb.DeleteRangeRequest{Key: key})
 			}
 		}
 	}

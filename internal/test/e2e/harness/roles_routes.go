@@ -1,4 +1,4 @@
-package e2e
+package harness
 
 import (
 	"encoding/json"
@@ -68,7 +68,7 @@ func refusedMethods() map[string]proto.Message {
 }
 
 // checkMethods calls every method of the access table. A member serves no others.
-func (x *roleMatrix) checkMethods(t *testing.T) {
+func (x *RoleMatrix) checkMethods(t *testing.T) {
 	for _, m := range access.Methods() {
 		if m.Access == access.Public || slices.Contains(openMethods, m.Name) {
 			continue
@@ -77,7 +77,7 @@ func (x *roleMatrix) checkMethods(t *testing.T) {
 		if !isForAuditors {
 			request = refusedMethods()[m.Name]
 		}
-		if request == nil && !isPrivileged(m) {
+		if request == nil && !IsPrivileged(m) {
 			t.Errorf("add %s/%s to refusedMethods or to openMethods", m.Service, m.Name)
 			continue
 		} else if request == nil {
@@ -88,7 +88,7 @@ func (x *roleMatrix) checkMethods(t *testing.T) {
 			reply, err := rawReply(t, x.clients[role], m, request)
 			x.requireNoSecret(t, m.Name, reply)
 			isRefused := strings.Contains(reply+status.Convert(err).Message(), "permission denied")
-			isMissing := x.Binary != muster && status.Code(err) == codes.Unimplemented
+			isMissing := x.Binary != Muster && status.Code(err) == codes.Unimplemented
 			if role == "auditor" && isForAuditors {
 				if err != nil {
 					t.Errorf("%s as %s: %v", m.Name, role, err)
@@ -103,7 +103,7 @@ func (x *roleMatrix) checkMethods(t *testing.T) {
 // rawReply returns the encoding of a method's first reply.
 func rawReply(t *testing.T, conn grpc.ClientConnInterface, m access.Method, request proto.Message) (string, error) {
 	shape := &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}
-	stream := must[grpc.ClientStream](t)(conn.NewStream(within(t, waitTimeout), shape, "/"+m.Service+"/"+m.Name))
+	stream := Must[grpc.ClientStream](t)(conn.NewStream(Within(t, WaitTimeout), shape, "/"+m.Service+"/"+m.Name))
 	err := stream.SendMsg(request)
 	if m.Shape != access.BidiStream {
 		err = errors.Join(err, stream.CloseSend())
@@ -183,9 +183,9 @@ var routeInputs = []struct{ part, query, body string }{
 }
 
 // checkRoutes requests every route that the member has mounted.
-func (x *roleMatrix) checkRoutes(t *testing.T) {
+func (x *RoleMatrix) checkRoutes(t *testing.T) {
 	baseline := x.proxyAs(t, "metrics")
-	routes := append(servedRoutes(t, x.Members[0], httpUser{url: "http://" + baseline}),
+	routes := append(ServedRoutes(t, x.Members[0], HTTPUser{URL: "http://" + baseline}),
 		"GET /v2/keys/big", "PUT /v2/keys/big", "DELETE /v2/keys/big", "DELETE /v2/auth/enable",
 		"GET /v2/auth/users", "GET /v2/auth/roles", "DELETE /v2/auth/users/bob", "DELETE /v2/auth/roles/shop")
 	for role, extra := range extraRoutes {
@@ -204,7 +204,7 @@ func (x *roleMatrix) checkRoutes(t *testing.T) {
 	}
 
 	var me struct{ Root, Auditor bool }
-	err := json.Unmarshal([]byte(mustRequest(t, "", "GET", x.proxyAs(t, "auditor")+"/v1/inspect/whoami", "")), &me)
+	err := json.Unmarshal([]byte(MustRequest(t, "", "GET", x.proxyAs(t, "auditor")+"/v1/inspect/whoami", "")), &me)
 	if err != nil || me.Root || !me.Auditor {
 		t.Errorf("an auditor's whoami is %+v (%v)", me, err)
 	}
@@ -222,12 +222,12 @@ func tryRoute(t *testing.T, addr, route string) (code int, answer string) {
 			break
 		}
 	}
-	q := must[*http.Request](t)(
-		http.NewRequestWithContext(within(t, waitTimeout), method, "http://"+addr+target, strings.NewReader(body)))
-	r := must[*http.Response](t)(http.DefaultClient.Do(q))
+	q := Must[*http.Request](t)(
+		http.NewRequestWithContext(Within(t, WaitTimeout), method, "http://"+addr+target, strings.NewReader(body)))
+	r := Must[*http.Response](t)(http.DefaultClient.Do(q))
 	defer r.Body.Close()
 	if !strings.HasSuffix(route, "/watch") {
-		return r.StatusCode, string(must[[]byte](t)(io.ReadAll(r.Body)))
+		return r.StatusCode, string(Must[[]byte](t)(io.ReadAll(r.Body)))
 	}
 	first := make([]byte, 4096)
 	n, _ := r.Body.Read(first)

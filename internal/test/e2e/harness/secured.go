@@ -1,4 +1,4 @@
-package e2e
+package harness
 
 import (
 	"os"
@@ -15,29 +15,30 @@ import (
 // rootLogins maps the addresses of secured members to the credentials that connect and etcdctl use.
 var rootLogins sync.Map
 
-// A rootAuth holds root's credentials for a secured member.
-type rootAuth struct {
+// A RootAuth holds root's credentials for a secured member.
+type RootAuth struct {
 	cluster.PKI
 	password string
 }
 
-func rootLoginFor(address string) (rootAuth, bool) {
+// RootLoginFor returns root's credentials, if StartSecured started the member at address.
+func RootLoginFor(address string) (RootAuth, bool) {
 	e, ok := rootLogins.Load(address)
 	if !ok {
-		return rootAuth{}, false
+		return RootAuth{}, false
 	}
-	return e.(rootAuth), true
+	return e.(RootAuth), true
 }
 
-// startSecured starts members with TLS and authentication, and waits until all are ready.
-func startSecured(t *testing.T, members ...string) *Cluster {
+// StartSecured starts members with TLS and authentication, and waits until all are ready.
+func StartSecured(t *testing.T, members ...string) *Cluster {
 	t.Helper()
-	e := rootAuth{issue(t, members...), "open sesame"}
+	e := RootAuth{IssueCertificates(t, members...), "open sesame"}
 	file := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(file, []byte(e.password), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c := newCluster(t, len(members), "--initial-root-password-file="+file, "--bcrypt-cost=4")
+	c := NewCluster(t, len(members), "--initial-root-password-file="+file, "--bcrypt-cost=4")
 	c.Secure(e.PKI)
 	for _, m := range c.Members {
 		rootLogins.Store(m.Client, e)
@@ -47,13 +48,13 @@ func startSecured(t *testing.T, members ...string) *Cluster {
 	return c
 }
 
-func (e rootAuth) configure(t *testing.T, cfg *clientv3.Config) {
+func (e RootAuth) configure(t *testing.T, cfg *clientv3.Config) {
 	t.Helper()
 	cfg.TLS, cfg.Username, cfg.Password = e.User("anne").Config(t), "root", e.password
 }
 
-// env returns the credentials as environment variables for etcdctl.
-func (e rootAuth) env() []string {
+// Env returns the credentials as environment variables for etcdctl.
+func (e RootAuth) Env() []string {
 	vars := []string{"ETCDCTL_USER=root:" + e.password}
 	flags := e.User("anne").ClientFlags("")
 	for i, flag := range flags {
@@ -62,4 +63,32 @@ func (e rootAuth) env() []string {
 		}
 	}
 	return vars
+}
+
+// EnableAuth creates the root user, enables authentication and runs the ctl commands as root.
+func EnableAuth(t *testing.T, m *Member, commands ...string) {
+	t.Helper()
+	for _, c := range append([]string{"user add root:p", "role add root", "user grant-role root root", "auth enable"}, commands...) {
+		CtlAsRoot(t, m, c)
+	}
+}
+
+// CtlAsRoot runs a command of `muster ctl` as the root user that EnableAuth creates.
+func CtlAsRoot(t *testing.T, m *Member, command string) {
+	t.Helper()
+	args := append([]string{"ctl", "--endpoints=" + m.Client}, strings.Fields(command)...)
+	if !strings.HasPrefix(command, "auth") && !strings.Contains(command, " root") {
+		args = append(args, "--user=root:p")
+	}
+	if r := RunProgram(t, nil, "", Muster, args...); r.Code != 0 {
+		t.Fatalf("%s: %s", command, r.Stderr)
+	}
+}
+
+// IssueCertificates returns certificates for the members and for the user anne.
+func IssueCertificates(t *testing.T, members ...string) cluster.PKI {
+	t.Helper()
+	d := cluster.NewPKI(t, members...)
+	d.Run(t, "issue", "client", "anne")
+	return d
 }

@@ -1,4 +1,4 @@
-package e2e
+package harness
 
 import (
 	"fmt"
@@ -17,15 +17,15 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// A terminalRun is a program on a pseudo-terminal of 80 columns and 24 rows.
-type terminalRun struct {
+// A TerminalRun is a program on a pseudo-terminal of 80 columns and 24 rows.
+type TerminalRun struct {
 	*exec.Cmd
-	keyboard *os.File
+	Keyboard *os.File
 	output   *program.Output
 }
 
-// startOnTerminal starts muster. If stderr is not nil, the standard error is redirected to it.
-func startOnTerminal(t *testing.T, env []string, stderr io.Writer, args ...string) *terminalRun {
+// StartOnTerminal starts muster. If stderr is not nil, the standard error is redirected to it.
+func StartOnTerminal(t *testing.T, env []string, stderr io.Writer, args ...string) *TerminalRun {
 	t.Helper()
 	keyboard, tty := program.OpenTerminal(t)
 	defer tty.Close()
@@ -33,7 +33,7 @@ func startOnTerminal(t *testing.T, env []string, stderr io.Writer, args ...strin
 		t.Fatal(err)
 	}
 
-	r := &terminalRun{Cmd: exec.CommandContext(t.Context(), muster, args...), keyboard: keyboard}
+	r := &TerminalRun{Cmd: exec.CommandContext(t.Context(), Muster, args...), Keyboard: keyboard}
 	r.Args[0], r.Dir, r.Env = "muster", t.TempDir(), append(env, "NO_COLOR=1")
 	r.Stdin, r.Stdout, r.Stderr = tty, tty, tty
 	if stderr != nil {
@@ -55,19 +55,19 @@ func startOnTerminal(t *testing.T, env []string, stderr io.Writer, args ...strin
 	return r
 }
 
-// screen returns the last complete frame of a program that redraws the terminal, or else all output.
-func (r *terminalRun) screen() string {
+// Screen returns the last complete frame of a program that redraws the terminal, or else all output.
+func (r *TerminalRun) Screen() string {
 	frames := strings.Split(r.output.String(), "\x1b[H")
 	return strings.NewReplacer("\x1b[K", "", "\x1b[J", "", "\r", "").Replace(frames[max(0, len(frames)-2)])
 }
 
-// await waits until the screen matches a pattern, and returns the submatches.
-func (r *terminalRun) await(t *testing.T, pattern string) (match []string) {
+// Await waits until the screen matches a pattern, and returns the submatches.
+func (r *TerminalRun) Await(t *testing.T, pattern string) (match []string) {
 	t.Helper()
 	want := regexp.MustCompile(pattern)
 	err := cluster.Poll(t.Context(), time.Minute, 100*time.Millisecond, func() error {
-		if match = want.FindStringSubmatch(r.screen()); match == nil {
-			return fmt.Errorf("the screen does not match %q:\n%s", pattern, r.screen())
+		if match = want.FindStringSubmatch(r.Screen()); match == nil {
+			return fmt.Errorf("the screen does not match %q:\n%s", pattern, r.Screen())
 		}
 		return nil
 	})

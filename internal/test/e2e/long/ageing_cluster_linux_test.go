@@ -1,4 +1,4 @@
-package e2e
+package long
 
 import (
 	"crypto/sha256"
@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cgroup"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
@@ -51,7 +52,7 @@ func withSmallCluster(t *testing.T, binary string, test func(*smallCluster)) {
 }
 
 func (c *smallCluster) limitMember(name string) (prefix []string) {
-	memory := must[*cgroup.Memory](c.t)(cgroup.NewMemory(c.t.Context(), smallMemory))
+	memory := harness.Must[*cgroup.Memory](c.t)(cgroup.NewMemory(c.t.Context(), smallMemory))
 	c.memories[name] = memory
 	c.t.Cleanup(func() {
 		c.Host(name).Kill()
@@ -63,8 +64,8 @@ func (c *smallCluster) limitMember(name string) (prefix []string) {
 }
 
 func (c *smallCluster) openClient(cfg sdk.Config) *sdk.Client {
-	cfg.Timeout = waitTimeout
-	client := must[*sdk.Client](c.t)(sdk.Open(c.t.Context(), cfg))
+	cfg.Timeout = harness.WaitTimeout
+	client := harness.Must[*sdk.Client](c.t)(sdk.Open(c.t.Context(), cfg))
 	c.t.Cleanup(func() { client.Close() })
 	return client
 }
@@ -82,7 +83,7 @@ func (c *smallCluster) endPhase(name string, began time.Time) {
 
 	peaks := ""
 	for _, m := range c.Members() {
-		peaks += fmt.Sprintf("  %s %3d", m.Name, must[int64](c.t)(c.memories[m.Name].TakePeak())>>20)
+		peaks += fmt.Sprintf("  %s %3d", m.Name, harness.Must[int64](c.t)(c.memories[m.Name].TakePeak())>>20)
 		if c.wasKilled(m) {
 			c.t.Errorf("the kernel killed %s for lack of memory", m.Name)
 		} else if !m.Running() {
@@ -97,7 +98,7 @@ func (c *smallCluster) endPhase(name string, began time.Time) {
 }
 
 func (c *smallCluster) wasKilled(m *cluster.Host) bool {
-	return must[int64](c.t)(c.memories[m.Name].CountOOMKills()) > c.expectedKills[m.Name]
+	return harness.Must[int64](c.t)(c.memories[m.Name].CountOOMKills()) > c.expectedKills[m.Name]
 }
 
 // await waits for a condition, but gives up once a client has failed or a member has been killed.
@@ -117,7 +118,7 @@ func (c *smallCluster) catchUp(m *cluster.Host) sdk.MemberStatus {
 		_, err := c.direct[m.Name].Get(c.t.Context(), "greeting")
 		return err == nil
 	})
-	return must[sdk.MemberStatus](c.t)(c.direct[m.Name].Status(c.t.Context(), m.URL()))
+	return harness.Must[sdk.MemberStatus](c.t)(c.direct[m.Name].Status(c.t.Context(), m.URL()))
 }
 
 func (c *smallCluster) requireQuota(want int64) {
@@ -158,7 +159,7 @@ func (c *smallCluster) returnBySnapshot(m *cluster.Host, write func()) {
 func (c *smallCluster) requireKeys(from, to string, want int64) {
 	c.t.Helper()
 	for name, client := range c.direct {
-		r := must[sdk.GetResult](c.t)(client.Get(c.t.Context(), from, sdk.WithRange(to), sdk.WithCountOnly()))
+		r := harness.Must[sdk.GetResult](c.t)(client.Get(c.t.Context(), from, sdk.WithRange(to), sdk.WithCountOnly()))
 		if r.Count != want {
 			c.t.Errorf("%s has %d keys from %s, want %d", name, r.Count, from, want)
 		}
@@ -180,7 +181,7 @@ func digestPrefix(t *testing.T, client *sdk.Client, prefix string) string {
 	end := sdk.PrefixEnd(prefix)
 	hash, count := sha256.New(), 0
 	for from, more := prefix, true; more; {
-		r := must[sdk.GetResult](t)(client.Get(t.Context(), from, sdk.WithRange(end), sdk.WithLimit(200)))
+		r := harness.Must[sdk.GetResult](t)(client.Get(t.Context(), from, sdk.WithRange(end), sdk.WithLimit(200)))
 		for _, kv := range r.KVs {
 			fmt.Fprintln(hash, kv.Key, kv.Version, len(kv.Value))
 			hash.Write(kv.Value)

@@ -1,4 +1,4 @@
-package e2e
+package long
 
 import (
 	"bytes"
@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 )
@@ -40,7 +41,7 @@ func (c *smallCluster) surviveHistory() {
 		length  = 2 * time.Minute
 		batches = 2*smallMemory/largeBatchSize + 1
 	)
-	stopLookups := keepResolving(c.t, c.Production)
+	stopLookups := harness.KeepResolving(c.t, c.Production)
 	verifyWatchers := c.startWatchers()
 
 	ledger, verifyLedger := c.startLedger()
@@ -88,11 +89,11 @@ func (c *smallCluster) restoreArchive() {
 		muster backup restore $archive --snapshot last.db`, cluster.ArchiveDir, cluster.SafeDir))
 	t.Log(report)
 
-	drill := newMember(t, "drill")
-	r := runProgram(t, nil, "", muster, "ctl", "snapshot", "restore", b1.Path("home/last.db"),
+	drill := harness.NewMember(t, "drill")
+	r := harness.RunProgram(t, nil, "", harness.Muster, "ctl", "snapshot", "restore", b1.Path("home/last.db"),
 		"--name", drill.Name, "--data-dir", drill.Dir, "--initial-advertise-peer-urls", drill.URL(drill.Peer))
-	if r.code != 0 {
-		t.Fatal(r.stderr)
+	if r.Code != 0 {
+		t.Fatal(r.Stderr)
 	}
 	drill.Start(t)
 	defer drill.Kill()
@@ -103,7 +104,7 @@ func (c *smallCluster) restoreArchive() {
 
 // surviveFullStore fills the store, disturbs the members, and empties it again.
 func (c *smallCluster) surviveFullStore() {
-	stopLookups := keepResolving(c.t, c.Production)
+	stopLookups := harness.KeepResolving(c.t, c.Production)
 	digest := digestPrefix(c.t, c.client, ageingPrefix)
 	var kept, replaced int64
 	runFull := func(phase string, run func()) {
@@ -179,7 +180,7 @@ func (c *smallCluster) requireKeysAsJSON(prefix string, want int64) {
 	defer client.CloseIdleConnections()
 
 	query := map[string][]byte{"key": []byte(prefix), "range_end": []byte(sdk.PrefixEnd(prefix))}
-	body := bytes.NewReader(must[[]byte](t)(json.Marshal(query)))
+	body := bytes.NewReader(harness.Must[[]byte](t)(json.Marshal(query)))
 	request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, c.Host("m1").URL()+"/v3/kv/range", body)
 	if err != nil {
 		t.Fatal(err)

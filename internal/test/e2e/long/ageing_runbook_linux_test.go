@@ -1,4 +1,4 @@
-package e2e
+package long
 
 import (
 	"fmt"
@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
@@ -19,12 +20,13 @@ func TestSmallMembersThatCannotStartAreBroughtBackByTheRunbook(t *testing.T) {
 	const memory = smallMemory / 2
 	quota := budget.StoreCapacity(memory)
 
-	_, runbook, _ := strings.Cut(string(read(t, "../../../docs/operate/sizing.md")), "## Members that run out")
+	_, runbook, _ := strings.Cut(string(harness.Read(t, "../../../../docs/operate/sizing.md")),
+		"## Members that run out")
 	blocks := regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(runbook, 2)
 	compact := blocks[0][1]
 	settings := strings.Replace(blocks[1][1], fmt.Sprint(budget.StoreCapacity(smallMemory)), fmt.Sprint(quota), 1)
 
-	withSmallCluster(t, muster, func(c *smallCluster) {
+	withSmallCluster(t, harness.Muster, func(c *smallCluster) {
 		c.liftLimits()
 		c.writeLargeValues("/needed/", 100, 4<<20)
 		digest := digestPrefix(t, c.client, "/needed/")
@@ -68,8 +70,8 @@ func (c *smallCluster) setMemory(m *cluster.Host, bytes int) {
 // requireKillAtStart starts a member whose data does not fit. It must warn before it is killed.
 func (c *smallCluster) requireKillAtStart(m *cluster.Host) {
 	m.Launch()
-	eventually(c.t, m.Name+" is killed", func() bool { return !m.Running() && c.wasKilled(m) })
-	c.expectedKills[m.Name] = must[int64](c.t)(c.memories[m.Name].CountOOMKills())
+	harness.Eventually(c.t, m.Name+" is killed", func() bool { return !m.Running() && c.wasKilled(m) })
+	c.expectedKills[m.Name] = harness.Must[int64](c.t)(c.memories[m.Name].CountOOMKills())
 
 	if !strings.Contains(m.Log(), "may not fit in this member's memory") {
 		c.t.Errorf("%s gave no warning", m.Name)

@@ -1,4 +1,4 @@
-package e2e
+package long
 
 import (
 	"errors"
@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/sdk"
@@ -53,7 +54,7 @@ func (c *smallCluster) upgradeLargeStore(old string, keys int64) {
 	digest := digestPrefix(c.t, c.client, prefix)
 
 	// The upgrade guide holds the feature level for as long as a rollback must be possible.
-	level := productionLevel(c.Production)
+	level := harness.ProductionLevel(c.Production)
 	for _, m := range c.Members() {
 		m.Configure("MUSTER_MAX_FEATURE_LEVEL="+level,
 			"MUSTER_QUOTA_BACKEND_BYTES=0", "MUSTER_AUTO_COMPACTION_RETENTION=auto")
@@ -73,7 +74,7 @@ func (c *smallCluster) upgradeLargeStore(old string, keys int64) {
 		verifyLedger()
 	}
 
-	c.runPhase("upgrade", func() { install(muster) })
+	c.runPhase("upgrade", func() { install(harness.Muster) })
 	if keys < capacity/largeValueSize {
 		c.awaitCompaction(first, capacity)
 	} else {

@@ -1,4 +1,4 @@
-package e2e
+package long
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -42,7 +43,7 @@ func (c *smallCluster) startWatchers() (verify func()) {
 	return func() {
 		t := c.t
 		close(stalled.resume)
-		must[sdk.PutResult](t)(c.client.Put(t.Context(), lastAgeingKey, nil))
+		harness.Must[sdk.PutResult](t)(c.client.Put(t.Context(), lastAgeingKey, nil))
 		want, _, err := listAgeingVersions(t.Context(), c.client)
 		if err != nil {
 			t.Fatal(err)

@@ -1,4 +1,4 @@
-package e2e
+package long
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
@@ -127,7 +128,7 @@ func (c *smallCluster) startLedger() (w *ageingWriter, verify func()) {
 // startRecipeWriters uses a queue, a lock and the registry, with a session that must last.
 func (c *smallCluster) startRecipeWriters() []*ageingWriter {
 	t := c.t
-	session := must[*sdk.Session](t)(sdk.NewSession(t.Context(), c.client, sdk.WithTTL(ageingTimeout)))
+	session := harness.Must[*sdk.Session](t)(sdk.NewSession(t.Context(), c.client, sdk.WithTTL(ageingTimeout)))
 	t.Cleanup(func() { session.Close(t.Context()) })
 
 	const interval = 25 * time.Millisecond
@@ -140,7 +141,7 @@ func (c *smallCluster) startRecipeWriters() []*ageingWriter {
 
 func (c *smallCluster) passQueueItems(session *sdk.Session) ageingStep {
 	q := queue.New(c.client, "jobs")
-	consumer := must[*queue.Consumer](c.t)(q.Join(c.t.Context(), session))
+	consumer := harness.Must[*queue.Consumer](c.t)(q.Join(c.t.Context(), session))
 	c.t.Cleanup(consumer.Close)
 
 	return func(ctx context.Context, _ int64) error {

@@ -1,4 +1,4 @@
-package e2e
+package long
 
 import (
 	"context"
@@ -26,6 +26,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
@@ -85,24 +86,25 @@ scrape_configs:
 `), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	addr := freePort(t)
+	addr := harness.FreePort(t)
 	m.url = "http://" + addr
-	p := start(t, program.NewOutput(), dir, nil, prereq.Program(t, "prometheus"),
+	p := harness.Start(t, program.NewOutput(), dir, nil, prereq.Program(t, "prometheus"),
 		"--config.file="+config, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+addr)
-	if err := p.AwaitLine(within(t, waitTimeout), "Server is ready"); err != nil {
+	if err := p.AwaitLine(harness.Within(t, harness.WaitTimeout), "Server is ready"); err != nil {
 		t.Fatalf("prometheus %v", err)
 	}
 	return m
 }
 
 // scrape adds the members to Prometheus as a separate scrape job, and waits until it scrapes them.
-func (m *monitoring) scrape(t *testing.T, job string, members ...*Member) {
+func (m *monitoring) scrape(t *testing.T, job string, members ...*harness.Member) {
 	t.Helper()
 	var endpoints []string
 	for _, member := range members {
 		endpoints = append(endpoints, member.Client)
 	}
-	text := must[[]byte](t)(json.Marshal([]any{map[string]any{"targets": endpoints, "labels": map[string]string{"job": job}}}))
+	text := harness.Must[[]byte](t)(
+		json.Marshal([]any{map[string]any{"targets": endpoints, "labels": map[string]string{"job": job}}}))
 	if err := os.WriteFile(filepath.Join(m.targets, "new"), text, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -111,7 +113,9 @@ func (m *monitoring) scrape(t *testing.T, job string, members ...*Member) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.Remove(monitored) })
-	eventually(t, "Prometheus has scraped the members", func() bool { return len(m.queryRange(t, fmt.Sprintf("up{job=%q} == 1", job))) == len(members) })
+	harness.Eventually(t, "Prometheus has scraped the members", func() bool {
+		return len(m.queryRange(t, fmt.Sprintf("up{job=%q} == 1", job))) == len(members)
+	})
 }
 
 type series struct {
@@ -164,10 +168,10 @@ func (m *monitoring) hasNonzero(t *testing.T, query string) bool {
 
 // alertScenarios holds the test cases. Each function injects a fault into real members and returns
 // the alerts that must fire.
-var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (alerts []string){
-	"a lost quorum": func(t *testing.T, watch func(...*Member)) []string {
-		c := startStableCluster(t, 3)
-		leader := c.Leader(t, connect(t, c.Endpoints()...))
+var alertScenarios = map[string]func(t *testing.T, watch func(...*harness.Member)) (alerts []string){
+	"a lost quorum": func(t *testing.T, watch func(...*harness.Member)) []string {
+		c := harness.StartStableCluster(t, 3)
+		leader := c.Leader(t, harness.Connect(t, c.Endpoints()...))
 		watch(c.Members...)
 		for _, m := range c.Members {
 			if m != leader {
@@ -175,65 +179,69 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 			}
 		}
 		for range 10 {
-			go runLightLoad(t.Context(), connect(t, leader.Client))
+			go runLightLoad(t.Context(), harness.Connect(t, leader.Client))
 		}
 		return []string{"MusterMemberDown", "MusterNoLeader", "MusterProposalsFail", "MusterRequestsFail", "MusterDNSStale"}
 	},
-	"a link to a replaced cluster": func(t *testing.T, watch func(...*Member)) []string {
-		us := startStableCluster(t, 1)
+	"a link to a replaced cluster": func(t *testing.T, watch func(...*harness.Member)) []string {
+		us := harness.StartStableCluster(t, 1)
 		watch(us.Members...)
 		own := "--endpoints=" + us.Members[0].Client
-		runProgram(t, nil, "", muster, "ctl", own, "dc", "name", "us")
+		harness.RunProgram(t, nil, "", harness.Muster, "ctl", own, "dc", "name", "us")
 		for range 2 {
-			link := start(t, program.NewOutput(), t.TempDir(), nil, muster, "link", "eu", own, "--data-dir=link",
-				"--from="+startStableCluster(t, 1).Members[0].Client)
+			link := harness.Start(t, program.NewOutput(), t.TempDir(), nil, harness.Muster,
+				"link", "eu", own, "--data-dir=link",
+				"--from="+harness.StartStableCluster(t, 1).Members[0].Client)
 			link.Await(t, time.Minute, "loaded all keys from the source")
 			link.Kill()
 		}
 		return []string{"MusterLinkStale", "MusterLinkDeletesHeld"}
 	},
-	"a value too large for a link": func(t *testing.T, watch func(...*Member)) []string {
-		us, eu := startStableCluster(t, 1, "--max-request-bytes=100000"), startStableCluster(t, 1)
+	"a value too large for a link": func(t *testing.T, watch func(...*harness.Member)) []string {
+		us, eu := harness.StartStableCluster(t, 1, "--max-request-bytes=100000"), harness.StartStableCluster(t, 1)
 		watch(us.Members...)
 		own := "--endpoints=" + us.Members[0].Client
-		runProgram(t, nil, "", muster, "ctl", own, "dc", "name", "us")
-		put(t, connect(t, eu.Endpoints()...), "from/large", strings.Repeat("x", 500_000))
-		start(t, program.NewOutput(), t.TempDir(), nil, muster, "link", "eu", own, "--data-dir=link",
+		harness.RunProgram(t, nil, "", harness.Muster, "ctl", own, "dc", "name", "us")
+		harness.Put(t, harness.Connect(t, eu.Endpoints()...), "from/large", strings.Repeat("x", 500_000))
+		harness.Start(t, program.NewOutput(), t.TempDir(), nil, harness.Muster, "link", "eu", own, "--data-dir=link",
 			"--from="+eu.Members[0].Client, "--keys=from/=to/")
 		return []string{"MusterLinkKeysSkipped"}
 	},
-	"a local write to a linked key": func(t *testing.T, watch func(...*Member)) []string {
-		us, eu := startStableCluster(t, 1), startStableCluster(t, 1)
+	"a local write to a linked key": func(t *testing.T, watch func(...*harness.Member)) []string {
+		us, eu := harness.StartStableCluster(t, 1), harness.StartStableCluster(t, 1)
 		watch(us.Members...)
 		own := "--endpoints=" + us.Members[0].Client
-		runProgram(t, nil, "", muster, "ctl", own, "dc", "name", "us")
-		link := start(t, program.NewOutput(), t.TempDir(), nil, muster, "link", "eu", own, "--data-dir=link",
+		harness.RunProgram(t, nil, "", harness.Muster, "ctl", own, "dc", "name", "us")
+		link := harness.Start(t, program.NewOutput(), t.TempDir(), nil, harness.Muster,
+			"link", "eu", own, "--data-dir=link",
 			"--from="+eu.Members[0].Client, "--keys-only", "--keys=from/=to/")
 		link.Await(t, time.Minute, "loaded all keys from the source")
-		put(t, connect(t, us.Endpoints()...), "to/primary", "us")
+		harness.Put(t, harness.Connect(t, us.Endpoints()...), "to/primary", "us")
 		return []string{"MusterLinkKeysHeld"}
 	},
-	"an agent without its cluster": func(t *testing.T, watch func(...*Member)) []string {
-		c, addr := startStableCluster(t, 1), freePort(t)
-		start(t, program.NewOutput(), t.TempDir(), nil, muster, "agent", "--endpoints="+c.Members[0].Client,
+	"an agent without its cluster": func(t *testing.T, watch func(...*harness.Member)) []string {
+		c, addr := harness.StartStableCluster(t, 1), harness.FreePort(t)
+		harness.Start(t, program.NewOutput(), t.TempDir(), nil, harness.Muster, "agent",
+			"--endpoints="+c.Members[0].Client,
 			"--data-dir=agent", "--node-name=h1", "--node-addr=127.0.0.1", "--http-listen="+addr)
-		watch(&Member{Member: cluster.Member{Client: addr}})
+		watch(&harness.Member{Member: cluster.Member{Client: addr}})
 		c.Members[0].Kill()
 		return []string{"MusterAgentProblem"}
 	},
-	"an agent that cannot renew": func(t *testing.T, watch func(...*Member)) []string {
-		c, addr := startManaged(t, 1), freePort(t)
+	"an agent that cannot renew": func(t *testing.T, watch func(...*harness.Member)) []string {
+		c, addr := harness.StartManaged(t, 1), harness.FreePort(t)
 		c.Ctl(t, "pki", "lifetime", "20s")
-		start(t, program.NewOutput(), t.TempDir(), nil, muster, "agent", "--enroll-file="+c.TokenFile(t, "--for=agent"),
+		harness.Start(t, program.NewOutput(), t.TempDir(), nil, harness.Muster, "agent",
+			"--enroll-file="+c.TokenFile(t, "--for=agent"),
 			"--data-dir=agent", "--node-name=h1", "--node-addr=127.0.0.1", "--http-listen="+addr)
-		watch(&Member{Member: cluster.Member{Client: addr}})
+		watch(&harness.Member{Member: cluster.Member{Client: addr}})
 		c.Members[0].Kill()
 		return []string{"MusterCertificateExpiring", "MusterRenewalFailing"}
 	},
-	"failing services": func(t *testing.T, watch func(...*Member)) []string {
-		c := startStableCluster(t, 1)
+	"failing services": func(t *testing.T, watch func(...*harness.Member)) []string {
+		c := harness.StartStableCluster(t, 1)
 		watch(c.Members...)
-		client := connect(t, c.Endpoints()...)
+		client := harness.Connect(t, c.Endpoints()...)
 		for svc, status := range map[string]registry.Status{
 			"web": registry.StatusCritical, "mail": registry.StatusWarning,
 		} {
@@ -241,53 +249,55 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 				NS: "default", Svc: svc, ID: "a", Endpoints: []registry.Endpoint{{Addr: "127.0.0.1", Port: 80}},
 			}
 			health := registry.Health{Status: status}
-			put(t, client, in.Ref().InstanceKey(), string(in.Encode()))
-			put(t, client, in.Ref().HealthKey(), string(health.Encode()))
+			harness.Put(t, client, in.Ref().InstanceKey(), string(in.Encode()))
+			harness.Put(t, client, in.Ref().HealthKey(), string(health.Encode()))
 		}
 		return []string{"MusterServiceDown", "MusterProblemPersists"}
 	},
-	"a crash loop": func(t *testing.T, watch func(...*Member)) []string {
-		c := startStableCluster(t, 1)
+	"a crash loop": func(t *testing.T, watch func(...*harness.Member)) []string {
+		c := harness.StartStableCluster(t, 1)
 		watch(c.Members...)
-		client := connect(t, c.Endpoints()...)
+		client := harness.Connect(t, c.Endpoints()...)
 		in := registry.Instance{NS: "default", Svc: "web", ID: "a"}
 		in.Endpoints = []registry.Endpoint{{Addr: "127.0.0.1", Port: 80}}
-		put(t, client, in.Ref().InstanceKey(), string(in.Encode()))
+		harness.Put(t, client, in.Ref().InstanceKey(), string(in.Encode()))
 		for _, status := range slices.Repeat([]registry.Status{registry.StatusCritical, registry.StatusPassing}, 4) {
-			put(t, client, in.Ref().HealthKey(), string((&registry.Health{Status: status}).Encode()))
+			harness.Put(t, client, in.Ref().HealthKey(), string((&registry.Health{Status: status}).Encode()))
 			<-time.After(time.Minute / ruleSpeedup)
 		}
 		return []string{"MusterServiceUnstable"}
 	},
-	"a wrong password": func(t *testing.T, watch func(...*Member)) []string {
-		c := startStableCluster(t, 1)
+	"a wrong password": func(t *testing.T, watch func(...*harness.Member)) []string {
+		c := harness.StartStableCluster(t, 1)
 		watch(c.Members...)
-		runProgram(t, nil, "", muster, "ctl", "--endpoints="+c.Members[0].Client, "user", "add", "root:secret")
-		runProgram(t, nil, "", muster, "ctl", "--endpoints="+c.Members[0].Client, "auth", "enable")
+		harness.RunProgram(t, nil, "", harness.Muster, "ctl", "--endpoints="+c.Members[0].Client,
+			"user", "add", "root:secret")
+		harness.RunProgram(t, nil, "", harness.Muster, "ctl", "--endpoints="+c.Members[0].Client, "auth", "enable")
 		return []string{"MusterScrapeLoginFails"}
 	},
-	"a backup runner that died": func(t *testing.T, watch func(...*Member)) []string {
-		c := startStableCluster(t, 1)
+	"a backup runner that died": func(t *testing.T, watch func(...*harness.Member)) []string {
+		c := harness.StartStableCluster(t, 1)
 		watch(c.Members...)
-		key := must[*age.X25519Identity](t)(age.GenerateX25519Identity())
-		runner := start(t, program.NewOutput(), t.TempDir(), nil, muster, "backup", "run", "--endpoints="+c.Members[0].Client,
+		key := harness.Must[*age.X25519Identity](t)(age.GenerateX25519Identity())
+		runner := harness.Start(t, program.NewOutput(), t.TempDir(), nil, harness.Muster, "backup", "run",
+			"--endpoints="+c.Members[0].Client,
 			"--to=archive", "--data-dir=runner", "--recipient="+key.Recipient().String(), "--late-after=1s")
-		eventually(t, "the runner has reported its first backup", func() bool {
-			out, _ := exec.Command(muster, "ctl", "--endpoints="+c.Members[0].Client, "doctor").Output()
+		harness.Eventually(t, "the runner has reported its first backup", func() bool {
+			out, _ := exec.Command(harness.Muster, "ctl", "--endpoints="+c.Members[0].Client, "doctor").Output()
 			return strings.Contains(string(out), "is not verified")
 		})
 		runner.Kill()
 		return []string{"MusterBackupLate", "MusterBackupUnverified"}
 	},
-	"a firewall": func(t *testing.T, watch func(...*Member)) []string {
-		c := newCluster(t, 3)
+	"a firewall": func(t *testing.T, watch func(...*harness.Member)) []string {
+		c := harness.NewCluster(t, 3)
 		var wires []*cluster.Proxy
 		initial := "--initial-cluster="
 		for _, m := range c.Members {
 			w := cluster.StartProxy(t, m.Peer)
 			wires = append(wires, w)
 			initial += m.Name + "=http://" + w.Endpoints[0] + ","
-			m.Args = append(slowElectionFlags, "--initial-advertise-peer-urls=http://"+w.Endpoints[0])
+			m.Args = append(harness.SlowElectionFlags, "--initial-advertise-peer-urls=http://"+w.Endpoints[0])
 		}
 		for _, m := range c.Members {
 			m.Args = append(m.Args, strings.TrimSuffix(initial, ","))
@@ -301,14 +311,14 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 		wires[2].Cut()
 		return []string{"MusterMemberApart"}
 	},
-	"a leader that stands still": func(t *testing.T, watch func(...*Member)) []string {
-		c := startCluster(t, 3)
+	"a leader that stands still": func(t *testing.T, watch func(...*harness.Member)) []string {
+		c := harness.StartCluster(t, 3)
 		watch(c.Members...)
-		cl := connect(t, c.Endpoints()...)
+		cl := harness.Connect(t, c.Endpoints()...)
 		go func() {
 			for t.Context().Err() == nil {
 				for _, m := range c.Members {
-					st, err := memberStatus(t, cl, m)
+					st, err := harness.MemberStatus(t, cl, m)
 					if err != nil || st.Leader != st.Header.MemberId {
 						continue
 					}
@@ -324,53 +334,55 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 		}()
 		return []string{"MusterLeaderChanges"}
 	},
-	"a slow disk": func(t *testing.T, watch func(...*Member)) []string {
-		c := startStableCluster(t, 1)
+	"a slow disk": func(t *testing.T, watch func(...*harness.Member)) []string {
+		c := harness.StartStableCluster(t, 1)
 		m := c.Members[0]
 		watch(m)
 		const syncs = "fsync,fdatasync"
-		start(t, program.NewOutput(), "", nil, prereq.Strace(t),
+		harness.Start(t, program.NewOutput(), "", nil, prereq.Strace(t),
 			"-f", "-p", fmt.Sprint(m.Cmd.Process.Pid), "-e", "trace="+syncs, "-e", "inject="+syncs+":delay_enter=400000")
-		go runLightLoad(t.Context(), connect(t, m.Client))
+		go runLightLoad(t.Context(), harness.Connect(t, m.Client))
 		return []string{"MusterDiskSlow"}
 	},
-	"no space in the quota": func(t *testing.T, watch func(...*Member)) []string {
-		c := startStableCluster(t, 1, "--quota-backend-bytes=2000000")
+	"no space in the quota": func(t *testing.T, watch func(...*harness.Member)) []string {
+		c := harness.StartStableCluster(t, 1, "--quota-backend-bytes=2000000")
 		watch(c.Members...)
-		cl := connect(t, c.Endpoints()...)
+		cl := harness.Connect(t, c.Endpoints()...)
 		for i := 0; ; i++ {
-			if _, err := cl.Put(within(t, waitTimeout), fmt.Sprint(i), strings.Repeat("x", 10_000)); err != nil {
+			_, err := cl.Put(harness.Within(t, harness.WaitTimeout), fmt.Sprint(i), strings.Repeat("x", 10_000))
+			if err != nil {
 				break
 			}
 		}
 		return []string{"MusterSpaceLow", "MusterSpaceGone"}
 	},
-	"history that outgrows the memory": func(t *testing.T, watch func(...*Member)) []string {
-		m := newMember(t, "m1", "--quota-backend-bytes=80000000", "--auto-compaction-retention=0")
+	"history that outgrows the memory": func(t *testing.T, watch func(...*harness.Member)) []string {
+		m := harness.NewMember(t, "m1", "--quota-backend-bytes=80000000", "--auto-compaction-retention=0")
 		m.Env = append(m.Env, "GOMEMLIMIT=64MiB")
 		m.Start(t)
 		watch(m)
 
-		cl := connect(t, m.Client)
+		cl := harness.Connect(t, m.Client)
 		for range 48 {
-			put(t, cl, "k", strings.Repeat("x", 1<<20))
+			harness.Put(t, cl, "k", strings.Repeat("x", 1<<20))
 		}
 		return []string{"MusterMemoryLow", "MusterHistoryUncompacted"}
 	},
-	"a full prefix": func(t *testing.T, watch func(...*Member)) []string {
-		c := startStableCluster(t, 1)
+	"a full prefix": func(t *testing.T, watch func(...*harness.Member)) []string {
+		c := harness.StartStableCluster(t, 1)
 		watch(c.Members...)
-		runProgram(t, nil, "", muster, "ctl", "--endpoints="+c.Members[0].Client, "quota", "set", "/shop/", "--keys=1")
-		put(t, connect(t, c.Endpoints()...), "/shop/a", "apple")
+		harness.RunProgram(t, nil, "", harness.Muster, "ctl", "--endpoints="+c.Members[0].Client,
+			"quota", "set", "/shop/", "--keys=1")
+		harness.Put(t, harness.Connect(t, c.Endpoints()...), "/shop/a", "apple")
 		return []string{"MusterPrefixQuotaLow", "MusterProblemCritical"}
 	},
-	"a full disk": func(t *testing.T, watch func(...*Member)) []string {
-		v := newVolume(t, "400m")
-		m := newMember(t, "m1", slowElectionFlags...)
+	"a full disk": func(t *testing.T, watch func(...*harness.Member)) []string {
+		v := harness.NewVolume(t, "400m")
+		m := harness.NewMember(t, "m1", harness.SlowElectionFlags...)
 		m.Dir = filepath.Join(v.Dir, "data")
 		m.Start(t)
 		watch(m)
-		ballast := must[*os.File](t)(os.Create(filepath.Join(v.Dir, "ballast")))
+		ballast := harness.Must[*os.File](t)(os.Create(filepath.Join(v.Dir, "ballast")))
 		defer ballast.Close()
 		var free syscall.Statfs_t
 		if err := syscall.Statfs(v.Dir, &free); err != nil {
@@ -381,83 +393,80 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*Member)) (aler
 		}
 		return []string{"MusterDiskFull"}
 	},
-	"other data": func(t *testing.T, watch func(...*Member)) []string {
-		c := startStableCluster(t, 3)
+	"other data": func(t *testing.T, watch func(...*harness.Member)) []string {
+		c := harness.StartStableCluster(t, 3)
 		watch(c.Members...)
-		put(t, connect(t, c.Endpoints()...), disputedKey, trueValue)
+		harness.Put(t, harness.Connect(t, c.Endpoints()...), harness.DisputedKey, harness.TrueValue)
 		c.CatchUp(t)
 		c.Members[2].Stop(t)
-		alterCheckpoint(t, c.Members[2], trueValue, forgedValue)
+		harness.AlterCheckpoint(t, c.Members[2], harness.TrueValue, harness.ForgedValue)
 		c.Members[2].Launch(t)
 		return []string{"MusterDiverged"}
 	},
-	"hosts that are cut off": func(t *testing.T, watch func(...*Member)) []string {
-		c := startStableCluster(t, 1)
+	"hosts that are cut off": func(t *testing.T, watch func(...*harness.Member)) []string {
+		c := harness.StartStableCluster(t, 1)
 		watch(c.Members...)
-		a := registryOf(c.Members[0])
+		a := harness.RegistryOf(c.Members[0])
 		for i := range 60 {
-			a.register(t, fmt.Sprintf("web/instances/a%d", i), fmt.Sprintf(`{"endpoints":[{"addr":"10.0.0.%d","port":1}],"ttl":5}`, i+1))
+			a.Register(t, fmt.Sprintf("web/instances/a%d", i),
+				fmt.Sprintf(`{"endpoints":[{"addr":"10.0.0.%d","port":1}],"ttl":5}`, i+1))
 		}
 		return []string{"MusterLeasesSuspect"}
 	},
-	"clients that don't read": func(t *testing.T, watch func(...*Member)) []string {
-		c := startStableCluster(t, 1)
+	"clients that don't read": func(t *testing.T, watch func(...*harness.Member)) []string {
+		c := harness.StartStableCluster(t, 1)
 		watch(c.Members...)
-		cl := connect(t, c.Endpoints()...)
-		stream := must[pb.Watch_WatchClient](t)(pb.NewWatchClient(cl.ActiveConnection()).Watch(t.Context()))
+		cl := harness.Connect(t, c.Endpoints()...)
+		stream := harness.Must[pb.Watch_WatchClient](t)(pb.NewWatchClient(cl.ActiveConnection()).Watch(t.Context()))
 		for range 40 {
 			if err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}); err != nil {
 				t.Fatal(err)
 			}
 		}
-		eventually(t, "all watch", func() bool { return metric(t, c.Members[0], "etcd_debugging_mvcc_watcher_total") >= 40 })
+		harness.Eventually(t, "all watch", func() bool {
+			return harness.Metric(t, c.Members[0], "etcd_debugging_mvcc_watcher_total") >= 40
+		})
 		for range 10 {
-			put(t, cl, "k", strings.Repeat("x", 1<<20))
+			harness.Put(t, cl, "k", strings.Repeat("x", 1<<20))
 		}
 		return []string{"MusterWatchersBehind"}
 	},
-	"a held level": func(t *testing.T, watch func(...*Member)) []string {
-		c := newCluster(t, 3, slowElectionFlags...)
+	"a held level": func(t *testing.T, watch func(...*harness.Member)) []string {
+		c := harness.NewCluster(t, 3, harness.SlowElectionFlags...)
 		for _, m := range c.Members {
-			m.Env = []string{holdAt(int(machine.Floor))}
+			m.Env = []string{harness.HoldAt(int(machine.Floor))}
 		}
 		c.StartAll(t)
 		watch(c.Members...)
 		return []string{"MusterUpgradeUnfinished"}
 	},
-	"a flood of handshakes": func(t *testing.T, watch func(...*Member)) []string {
-		watch(startOverloadedMember(t))
+	"a flood of handshakes": func(t *testing.T, watch func(...*harness.Member)) []string {
+		watch(harness.StartOverloadedMember(t))
 		return []string{"MusterOverloaded"}
 	},
-	"a crowd of connections": func(t *testing.T, watch func(...*Member)) []string {
-		m := newMember(t, "m1", slowElectionFlags...)
+	"a crowd of connections": func(t *testing.T, watch func(...*harness.Member)) []string {
+		m := harness.NewMember(t, "m1", harness.SlowElectionFlags...)
 		m.Program = filepath.Join(t.TempDir(), "few-files")
-		if err := program.WriteScript(m.Program, "#!/bin/sh\nulimit -n 200\nexec "+muster+` "$@"`); err != nil {
+		if err := program.WriteScript(m.Program, "#!/bin/sh\nulimit -n 200\nexec "+harness.Muster+` "$@"`); err != nil {
 			t.Fatal(err)
 		}
 		m.Start(t)
 		watch(m)
-		for i := 0; metric(t, m, "process_open_fds") < 0.85*metric(t, m, "process_max_fds"); i++ {
+		for i := 0; harness.Metric(t, m, "process_open_fds") < 0.85*harness.Metric(t, m, "process_max_fds"); i++ {
 			// Use two source addresses, because the member limits the connections from each.
 			host := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, byte(1+i%2))}}
-			cl := must[*clientv3.Client](t)(clientv3.New(clientv3.Config{
-				Endpoints:   []string{m.Client},
-				DialOptions: withDialer(func(ctx context.Context, addr string) (net.Conn, error) { return host.DialContext(ctx, "tcp", addr) }),
+			cl := harness.Must[*clientv3.Client](t)(clientv3.New(clientv3.Config{
+				Endpoints: []string{m.Client},
+				DialOptions: harness.WithDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+					return host.DialContext(ctx, "tcp", addr)
+				}),
 			}))
 			t.Cleanup(func() { cl.Close() })
 			// Send a request, because the member closes connections that never send one.
-			_ = must[*clientv3.GetResponse](t)(cl.Get(within(t, waitTimeout), "k"))
+			_ = harness.Must[*clientv3.GetResponse](t)(cl.Get(harness.Within(t, harness.WaitTimeout), "k"))
 		}
 		return []string{"MusterFilesLow"}
 	},
-}
-
-// slowElectionFlags prevent spurious elections on a busy machine.
-var slowElectionFlags = []string{"--heartbeat-interval=100", "--election-timeout=2000"}
-
-func startStableCluster(t *testing.T, n int, args ...string) *Cluster {
-	t.Helper()
-	return startCluster(t, n, append(slices.Clone(slowElectionFlags), args...)...)
 }
 
 // runLightLoad sends typical client requests until ctx is canceled.
@@ -486,17 +495,17 @@ func TestEveryAlertFiresOnlyForItsFault(t *testing.T) {
 	if !*alertsToo {
 		t.Skip("run with make alerts")
 	}
-	const deploy = "../../../deploy/monitoring/"
-	rules := string(must[[]byte](t)(os.ReadFile(deploy + "alerts.yaml")))
+	const deploy = "../../../../deploy/monitoring/"
+	rules := string(harness.Must[[]byte](t)(os.ReadFile(deploy + "alerts.yaml")))
 	theirs, theirQueries := etcdMixin(t)
 	m := startMonitoring(t, rules, theirs)
 	const well = "muster-and-etcd"
 	// Write checkpoints, as a long-running cluster would.
-	c := startStableCluster(t, 3, "--snapshot-count=100")
+	c := harness.StartStableCluster(t, 3, "--snapshot-count=100")
 	m.scrape(t, well, c.Members...)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	go runLightLoad(ctx, connect(t, c.Endpoints()...))
+	go runLightLoad(ctx, harness.Connect(t, c.Endpoints()...))
 
 	untested := map[string]bool{}
 	for _, found := range regexp.MustCompile(`- alert: (\w+)`).FindAllStringSubmatch(rules, -1) {
@@ -512,7 +521,7 @@ func TestEveryAlertFiresOnlyForItsFault(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
 				job := "muster-and-etcd-" + strings.ReplaceAll(name, " ", "-")
-				wanted := ail(t, func(members ...*Member) { m.scrape(t, job, members...) })
+				wanted := ail(t, func(members ...*harness.Member) { m.scrape(t, job, members...) })
 				deadline := time.Now().Add(5 * time.Minute)
 				for {
 					got := m.firedAlerts(t, job)
@@ -546,7 +555,7 @@ func TestEveryAlertFiresOnlyForItsFault(t *testing.T) {
 	var board struct {
 		Panels []struct{ Targets []struct{ Expr string } }
 	}
-	if err := json.Unmarshal(must[[]byte](t)(os.ReadFile(deploy+"dashboard.json")), &board); err != nil {
+	if err := json.Unmarshal(harness.Must[[]byte](t)(os.ReadFile(deploy+"dashboard.json")), &board); err != nil {
 		t.Fatal(err)
 	}
 	queries := theirQueries
@@ -570,12 +579,12 @@ func TestEveryAlertFiresOnlyForItsFault(t *testing.T) {
 // etcdMixin returns the alert rules and dashboard queries from the source of an etcd release.
 func etcdMixin(t *testing.T) (rules string, queries []string) {
 	t.Helper()
-	mod := string(must[[]byte](t)(os.ReadFile("../../../cmd/musterlab/etcdserver/go.mod")))
+	mod := string(harness.Must[[]byte](t)(os.ReadFile("../../../../cmd/musterlab/etcdserver/go.mod")))
 	version := regexp.MustCompile(`etcd/server/v3 (v\S+)`).FindStringSubmatch(mod)[1]
 	cmd := exec.CommandContext(t.Context(), "go", "mod", "download", "-json", "go.etcd.io/etcd/v3@"+version)
 	cmd.Dir = t.TempDir()
 	var module struct{ Dir, Error string }
-	if err := json.Unmarshal(must[[]byte](t)(cmd.Output()), &module); err != nil || module.Error != "" {
+	if err := json.Unmarshal(harness.Must[[]byte](t)(cmd.Output()), &module); err != nil || module.Error != "" {
 		t.Fatal(err, module.Error)
 	}
 	const selector = `job=~".*etcd.*"`
@@ -585,9 +594,9 @@ func etcdMixin(t *testing.T) (rules string, queries []string) {
 		return strings.NewReplacer("%(etcd_selector)s", selector, "%(clusterLabel)s", "job", "%(etcd_instance_labels)s", "instance", "%(network_failure_range)s", "120").Replace(text)
 	}
 	read := func(name string) string {
-		f := must[*os.File](t)(os.Open(filepath.Join(module.Dir, "contrib/mixin", name)))
+		f := harness.Must[*os.File](t)(os.Open(filepath.Join(module.Dir, "contrib/mixin", name)))
 		defer f.Close()
-		return string(must[[]byte](t)(io.ReadAll(f)))
+		return string(harness.Must[[]byte](t)(io.ReadAll(f)))
 	}
 	var out strings.Builder
 	out.WriteString("groups:\n- name: etcd\n  rules:\n")

@@ -1,4 +1,4 @@
-package e2e
+package long
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cgroup"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
@@ -23,7 +24,7 @@ var crowdSize = flag.Int("crowd", 0, "how many TLS clients connect to a member w
 // openFromHost opens a TLS client on the nth of many loopback addresses.
 func openFromHost(t *testing.T, n int, member string) *sdk.Client {
 	from := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 2, byte(n/250), byte(1+n%250))}}
-	c := must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{
+	c := harness.Must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{
 		Endpoints: []string{"https://" + member},
 		TLS:       &tls.Config{InsecureSkipVerify: true},
 		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
@@ -38,22 +39,22 @@ func TestASmallMemberSurvivesACrowd(t *testing.T) {
 	if *crowdSize == 0 {
 		t.Skip("run it with make crowd")
 	}
-	group := must[*cgroup.Group](t)(cgroup.New("memory"))
+	group := harness.Must[*cgroup.Group](t)(cgroup.New("memory"))
 	t.Cleanup(func() { _ = group.Remove() })
 	if err := group.LimitMemory(256 << 20); err != nil {
 		t.Fatal(err)
 	}
-	addr := freePort(t)
-	command := group.Command(muster, "server", "--data-dir="+t.TempDir(), "--auto-tls", "--dns-listen=",
+	addr := harness.FreePort(t)
+	command := group.Command(harness.Muster, "server", "--data-dir="+t.TempDir(), "--auto-tls", "--dns-listen=",
 		"--listen-client-urls=https://"+addr, "--advertise-client-urls=https://"+addr,
-		"--listen-peer-urls=http://"+freePort(t))
-	member := must[*program.Process](t)(program.Start(program.NewOutput(), "", nil, command[0], command[1:]...))
+		"--listen-peer-urls=http://"+harness.FreePort(t))
+	member := harness.Must[*program.Process](t)(program.Start(program.NewOutput(), "", nil, command[0], command[1:]...))
 	t.Cleanup(func() { member.Kill() })
 	if err := member.AwaitLine(t.Context(), cluster.ReadyLine); err != nil {
 		t.Fatal(err)
 	}
 	writer := openFromHost(t, 0, addr)
-	must[sdk.PutResult](t)(writer.Put(t.Context(), "k", nil))
+	harness.Must[sdk.PutResult](t)(writer.Put(t.Context(), "k", nil))
 
 	var watchers sync.WaitGroup
 	t.Cleanup(watchers.Wait)

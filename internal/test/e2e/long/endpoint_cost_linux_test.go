@@ -1,4 +1,4 @@
-package e2e
+package long
 
 import (
 	"flag"
@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	usage "github.com/musterhq/muster/internal/load/process"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -24,11 +25,13 @@ func TestEtcdEndpointCosts(t *testing.T) {
 	if *etcdForProxy == "" {
 		t.Skip("run with make bench-proxy")
 	}
-	member := startCluster(t, 1, "--unsafe-no-fsync").Members[0]
-	ours, theirs := freePort(t), freePort(t)
-	agent := startEndpoint(t, "agent", "--data-dir", t.TempDir(), "--endpoints", member.Client, "--etcd-listen", ours)
-	etcd := start(t, program.NewOutput(), t.TempDir(), nil, *etcdForProxy, "grpc-proxy", "start", "--endpoints", member.Client, "--listen-addr", theirs)
-	etcd.Await(t, waitTimeout, "started gRPC proxy")
+	member := harness.StartCluster(t, 1, "--unsafe-no-fsync").Members[0]
+	ours, theirs := harness.FreePort(t), harness.FreePort(t)
+	agent := harness.StartEndpoint(t, "agent", "--data-dir", t.TempDir(), "--endpoints",
+		member.Client, "--etcd-listen", ours)
+	etcd := harness.Start(t, program.NewOutput(), t.TempDir(), nil, *etcdForProxy, "grpc-proxy", "start", "--endpoints",
+		member.Client, "--listen-addr", theirs)
+	etcd.Await(t, harness.WaitTimeout, "started gRPC proxy")
 	for _, callers := range []int{1, 64} {
 		const rounds = 5
 		var a, e []time.Duration
@@ -46,30 +49,32 @@ func TestEtcdEndpointCosts(t *testing.T) {
 
 	var watches []clientv3.WatchChan
 	for range 1000 {
-		w := connect(t, ours).Watch(t.Context(), "watched/", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+		w := harness.Connect(t, ours).Watch(t.Context(), "watched/", clientv3.WithPrefix(),
+			clientv3.WithCreatedNotify())
 		<-w
 		watches = append(watches, w)
 	}
-	put(t, connect(t, member.Client), "watched/k", "v")
+	harness.Put(t, harness.Connect(t, member.Client), "watched/k", "v")
 	for _, w := range watches {
 		if got := <-w; len(got.Events) != 1 {
 			t.Fatalf("a client got %v", got)
 		}
 	}
-	metrics := must[[]byte](t)(io.ReadAll(must[*http.Response](t)(http.Get("http://" + member.Client + "/metrics")).Body))
+	metrics := harness.Must[[]byte](t)(
+		io.ReadAll(harness.Must[*http.Response](t)(http.Get("http://" + member.Client + "/metrics")).Body))
 	n := string(regexp.MustCompile(`(?m)^etcd_debugging_mvcc_watcher_total (.*)`).FindSubmatch(metrics)[1])
-	memory := must[usage.Memory](t)(usage.MemoryOf(agent.Cmd.Process.Pid))
+	memory := harness.Must[usage.Memory](t)(usage.MemoryOf(agent.Cmd.Process.Pid))
 	t.Logf("1000 clients with a connection each watch one prefix: %s watch at the member; agent %d MiB resident", n, memory.Resident>>20)
 	if n != "1" {
 		t.Error("want one watch")
 	}
 }
 
-func proxyTimePerPut(t *testing.T, proxy *process, address string, callers int) time.Duration {
+func proxyTimePerPut(t *testing.T, proxy *harness.Process, address string, callers int) time.Duration {
 	const puts = 3200
-	cl, value := connect(t, address), strings.Repeat("v", 256)
-	put(t, cl, "warm", value)
-	used := func() time.Duration { return must[time.Duration](t)(usage.CPU(proxy.Cmd.Process.Pid)) }
+	cl, value := harness.Connect(t, address), strings.Repeat("v", 256)
+	harness.Put(t, cl, "warm", value)
+	used := func() time.Duration { return harness.Must[time.Duration](t)(usage.CPU(proxy.Cmd.Process.Pid)) }
 	before := used()
 	var all errgroup.Group
 	for caller := range callers {

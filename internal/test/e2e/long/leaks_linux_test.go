@@ -1,4 +1,4 @@
-package e2e
+package long
 
 import (
 	"bufio"
@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cgroup"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/recipes/election"
@@ -60,7 +61,7 @@ func (l *leak) overGRPC(t *testing.T, conns, each int, open func(context.Context
 	plain := grpc.WithTransportCredentials(insecure.NewCredentials())
 	all := make([]*grpc.ClientConn, conns)
 	for i := range all {
-		all[i] = must[*grpc.ClientConn](t)(grpc.NewClient(l.addr, plain))
+		all[i] = harness.Must[*grpc.ClientConn](t)(grpc.NewClient(l.addr, plain))
 		context.AfterFunc(l.ctx, func() { _ = all[i].Close() })
 	}
 	ctx := metadata.AppendToOutgoingContext(l.ctx, "token", l.token)
@@ -173,27 +174,27 @@ func TestLeaksLeaveSmallMembersAlive(t *testing.T) {
 
 // surviveLeaks sends each shape to the next member. All clients have the same user.
 func surviveLeaks(t *testing.T, user, password string) {
-	c := cluster.New(t, muster, host, 3, "--heartbeat-interval=100", "--election-timeout=1000")
+	c := cluster.New(t, harness.Muster, harness.Host, 3, "--heartbeat-interval=100", "--election-timeout=1000")
 	var memories []*cgroup.Memory
 	for _, m := range c.Members {
-		memory := must[*cgroup.Memory](t)(cgroup.NewMemory(t.Context(), 256<<20))
+		memory := harness.Must[*cgroup.Memory](t)(cgroup.NewMemory(t.Context(), 256<<20))
 		t.Cleanup(func() { m.Kill(); _ = memory.Remove() })
 		memories = append(memories, memory)
-		if err := m.Exec(memory.Command(append([]string{muster}, m.CommandArgs()...)...)...); err != nil {
+		if err := m.Exec(memory.Command(append([]string{harness.Muster}, m.CommandArgs()...)...)...); err != nil {
 			t.Fatal(err)
 		}
 	}
 	c.AwaitServing(t)
 	if user != "" {
-		enableAuth(t, c.Members[0])
+		harness.EnableAuth(t, c.Members[0])
 	}
 	cfg := sdk.Config{Endpoints: c.Endpoints(), Username: user, Password: password}
-	client := must[*sdk.Client](t)(sdk.Open(t.Context(), cfg))
+	client := harness.Must[*sdk.Client](t)(sdk.Open(t.Context(), cfg))
 	defer client.Close()
-	session := must[*sdk.Session](t)(sdk.NewSession(t.Context(), client, sdk.WithTTL(10*time.Second)))
+	session := harness.Must[*sdk.Session](t)(sdk.NewSession(t.Context(), client, sdk.WithTTL(10*time.Second)))
 	defer session.Close(t.Context())
-	leader := must[*election.Leadership](t)(election.New(session, "leader").Campaign(t.Context(), nil))
-	must[sdk.PutResult](t)(client.Put(t.Context(), "observed/1", nil))
+	leader := harness.Must[*election.Leadership](t)(election.New(session, "leader").Campaign(t.Context(), nil))
+	harness.Must[sdk.PutResult](t)(client.Put(t.Context(), "observed/1", nil))
 
 	for i, shape := range leakShapes {
 		t.Run(shape.name, func(t *testing.T) {
@@ -204,21 +205,22 @@ func surviveLeaks(t *testing.T, user, password string) {
 				l.token, ctl = logInOverHTTP(t, m.Client, user, password), append(ctl, "--user="+user+":"+password)
 			}
 			shape.run(t, l)
-			peak := must[int64](t)(memories[i%len(memories)].TakePeak())
+			peak := harness.Must[int64](t)(memories[i%len(memories)].TakePeak())
 			t.Logf("%d of %d are held; the peak is %d MiB", l.held.Load(), l.tried.Load(), peak>>20)
 			if held := int(l.held.Load()); held < 1000 || held > leakTries/10 {
 				t.Error("want at least 1000, and at most a tenth")
 			}
 
-			if r := runProgram(t, nil, "", muster, append(ctl, "lock", "job", "--", "true")...); r.code != 0 {
-				t.Errorf("another program gets no lock: %s", r.stderr)
+			if r := harness.RunProgram(t, nil, "", harness.Muster,
+				append(ctl, "lock", "job", "--", "true")...); r.Code != 0 {
+				t.Errorf("another program gets no lock: %s", r.Stderr)
 			}
-			r := runProgram(t, nil, "", muster, append(ctl, "doctor")...)
-			if !strings.Contains(r.stdout, m.Name+" refuses new watches") || strings.Contains(r.stdout, "not checked") {
-				t.Errorf("doctor must make all checks, and name the full member: %s%s", r.stdout, r.stderr)
+			r := harness.RunProgram(t, nil, "", harness.Muster, append(ctl, "doctor")...)
+			if !strings.Contains(r.Stdout, m.Name+" refuses new watches") || strings.Contains(r.Stdout, "not checked") {
+				t.Errorf("doctor must make all checks, and name the full member: %s%s", r.Stdout, r.Stderr)
 			}
 			for n, m := range c.Members {
-				if m.Process.Ended() || must[int64](t)(memories[n].CountOOMKills()) > 0 {
+				if m.Process.Ended() || harness.Must[int64](t)(memories[n].CountOOMKills()) > 0 {
 					t.Errorf("%s was killed", m.Name)
 				}
 			}
@@ -232,13 +234,13 @@ func surviveLeaks(t *testing.T, user, password string) {
 func logInOverHTTP(t *testing.T, addr, user, password string) (token string) {
 	body := strings.NewReader(fmt.Sprintf(`{"name":%q,"password":%q}`, user, password))
 	url := "http://" + addr + "/v3/auth/authenticate"
-	q := must[*http.Request](t)(http.NewRequestWithContext(t.Context(), http.MethodPost, url, body))
+	q := harness.Must[*http.Request](t)(http.NewRequestWithContext(t.Context(), http.MethodPost, url, body))
 	r, err := http.DefaultClient.Do(q)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer r.Body.Close()
-	_, token, _ = strings.Cut(string(must[[]byte](t)(io.ReadAll(r.Body))), `"token":"`)
+	_, token, _ = strings.Cut(string(harness.Must[[]byte](t)(io.ReadAll(r.Body))), `"token":"`)
 	token, _, _ = strings.Cut(token, `"`)
 	return token
 }

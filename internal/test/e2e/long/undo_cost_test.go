@@ -1,4 +1,4 @@
-package e2e
+package long
 
 import (
 	"flag"
@@ -9,6 +9,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 var undoKeys = flag.Int("undo-keys", 0, "number of keys for TestUndoRestoresManyKeys")
@@ -20,21 +22,24 @@ func TestUndoRestoresManyKeys(t *testing.T) {
 	}
 	const prefix, limit = "/undo/", 10 * time.Second
 	value := func(key string) string { return key + strings.Repeat("v", 256-len(key)) }
-	members := startCluster(t, 3).Members
-	client := connect(t, members[0].Client)
+	members := harness.StartCluster(t, 3).Members
+	client := harness.Connect(t, members[0].Client)
 	for n := 0; n < *undoKeys; {
 		var puts []clientv3.Op
 		for ; n < *undoKeys && len(puts) < 128; n++ {
 			key := fmt.Sprintf("%s%08d", prefix, n)
 			puts = append(puts, clientv3.OpPut(key, value(key)))
 		}
-		must[*clientv3.TxnResponse](t)(client.Txn(t.Context()).Then(puts...).Commit())
+		harness.Must[*clientv3.TxnResponse](t)(client.Txn(t.Context()).Then(puts...).Commit())
 	}
-	deleted := must[*clientv3.DeleteResponse](t)(client.Delete(t.Context(), prefix, clientv3.WithPrefix())).Header.Revision
+	deleted := harness.Must[*clientv3.DeleteResponse](t)(client.Delete(t.Context(), prefix,
+		clientv3.WithPrefix())).Header.Revision
 
-	ctx := within(t, 2*time.Minute)
-	events := connect(t, members[1].Client).Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(deleted+1))
-	cmd := exec.CommandContext(ctx, muster, "ctl", "--endpoints", members[0].Client, "undo", prefix, "--to", fmt.Sprint(deleted-1), "--yes")
+	ctx := harness.Within(t, 2*time.Minute)
+	events := harness.Connect(t, members[1].Client).Watch(ctx, prefix,
+		clientv3.WithPrefix(), clientv3.WithRev(deleted+1))
+	cmd := exec.CommandContext(ctx, harness.Muster, "ctl", "--endpoints", members[0].Client, "undo", prefix, "--to",
+		fmt.Sprint(deleted-1), "--yes")
 	var out strings.Builder
 	cmd.Stdout, cmd.Stderr = &out, &out
 	began := time.Now()

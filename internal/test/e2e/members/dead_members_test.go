@@ -1,4 +1,4 @@
-package e2e
+package members
 
 import (
 	"crypto/tls"
@@ -10,13 +10,18 @@ import (
 	"testing"
 
 	"github.com/miekg/dns"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // secureRequest returns the response of m and its body. The user has the form name:password, or is
 // a login token.
-func secureRequest(t *testing.T, security *tls.Config, m *Member, user, method, path, body string) (status int, header http.Header, text string) {
+func secureRequest(
+	t *testing.T, security *tls.Config, m *harness.Member, user, method, path, body string,
+) (status int, header http.Header, text string) {
 	t.Helper()
-	q := must[*http.Request](t)(http.NewRequestWithContext(within(t, waitTimeout), method, m.URL(m.Client)+path, strings.NewReader(body)))
+	q := harness.Must[*http.Request](t)(http.NewRequestWithContext(harness.Within(t, harness.WaitTimeout), method,
+		m.URL(m.Client)+path, strings.NewReader(body)))
 	if name, password, ok := strings.Cut(user, ":"); ok {
 		q.SetBasicAuth(name, password)
 	} else if user != "" {
@@ -27,11 +32,11 @@ func secureRequest(t *testing.T, security *tls.Config, m *Member, user, method, 
 		t.Fatal(err)
 	}
 	defer r.Body.Close()
-	return r.StatusCode, r.Header, string(must[[]byte](t)(io.ReadAll(r.Body)))
+	return r.StatusCode, r.Header, string(harness.Must[[]byte](t)(io.ReadAll(r.Body)))
 }
 
 // resolveStale reports whether m resolves name, and whether it marks the answer as stale.
-func resolveStale(m *Member, name string) (found, stale bool) {
+func resolveStale(m *harness.Member, name string) (found, stale bool) {
 	reply, err := dns.Exchange(new(dns.Msg).SetQuestion(name, dns.TypeA).SetEdns0(1232, false), m.DNS)
 	if err != nil || len(reply.Answer) == 0 {
 		return false, false
@@ -44,15 +49,16 @@ func resolveStale(m *Member, name string) (found, stale bool) {
 
 func TestRestartedSurvivorAnswersFromItsOwnData(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 3, "--enable-v2")
-	m, admin := c.Members[0], profileTLS(t, c.Profile("default"))
+	c := harness.StartManaged(t, 3, "--enable-v2")
+	m, admin := c.Members[0], harness.ProfileTLS(t, c.Profile("default"))
 	anonymous := admin.Clone()
 	anonymous.Certificates, anonymous.GetClientCertificate = nil, nil
 	own := "--endpoints=" + m.URL(m.Client)
 	c.Ctl(t, "user", "add", "anne:secret")
 	c.Ctl(t, "user", "grant-role", "anne", "root")
 	c.Ctl(t, "dns", "set", "db.muster.internal", "A", "10.0.0.5")
-	token := askConsole(t, anonymous, m.URL(m.Client)+"/v3/auth/authenticate", "", `{"name":"anne","password":"secret"}`).Token
+	token := harness.AskConsole(t, anonymous, m.URL(m.Client)+"/v3/auth/authenticate", "",
+		`{"name":"anne","password":"secret"}`).Token
 	secureRequest(t, admin, m, "", "PUT", "/v2/keys/old?value=kept", "")
 	secureRequest(t, admin, m, "", "PUT", "/v1/services/web/instances/a", `{"endpoints":[{"addr":"10.0.0.7","port":80}],"ttl":"1h"}`)
 	c.Ctl(t, own, "put", "k", "v")
@@ -64,7 +70,7 @@ func TestRestartedSurvivorAnswersFromItsOwnData(t *testing.T) {
 		stop()
 		c.Launch(t, m)
 		for _, name := range names {
-			eventually(t, name+" resolves", func() bool { found, _ := resolveStale(m, name); return found })
+			harness.Eventually(t, name+" resolves", func() bool { found, _ := resolveStale(m, name); return found })
 			if _, stale := resolveStale(m, name); !stale {
 				t.Errorf("%s is not marked as stale", name)
 			}
@@ -102,17 +108,19 @@ func TestRestartedSurvivorAnswersFromItsOwnData(t *testing.T) {
 
 func TestTokenReplacesOnlyADeadMemberAtANewAddress(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 3)
+	c := harness.StartManaged(t, 3)
 	old, successor := c.Members[2], c.NewMember(t)
 	successor.Name = old.Name
-	c.failedStart(t, c.Environ(), successor, "which is running", "--enroll-file="+c.TokenFile(t, "--for=member", "--name="+old.Name))
+	c.FailedStart(t, c.Environ(), successor, "which is running",
+		"--enroll-file="+c.TokenFile(t, "--for=member", "--name="+old.Name))
 
 	old.Kill()
 	// A supervisor restarts the refused machine, which must not evict a member that is rebooting.
-	c.failedStart(t, c.Environ(), successor, "a member with its name was running")
+	c.FailedStart(t, c.Environ(), successor, "a member with its name was running")
 	successor = c.NewMember(t)
 	successor.Name = old.Name
-	c.Launch(t, successor, append(listenFlags(successor), "--enroll-file="+c.TokenFile(t, "--for=member", "--name="+old.Name))...)
+	c.Launch(t, successor, append(harness.ListenFlags(successor),
+		"--enroll-file="+c.TokenFile(t, "--for=member", "--name="+old.Name))...)
 	successor.AwaitReady(t)
 	if list := c.Ctl(t, "member", "list"); strings.Count(list, "false") != 3 || !strings.Contains(list, successor.Peer) || strings.Contains(list, old.Peer) {
 		t.Errorf("the members are:\n%s", list)
@@ -121,7 +129,7 @@ func TestTokenReplacesOnlyADeadMemberAtANewAddress(t *testing.T) {
 		t.Errorf("the status does not mention the old machine's keys:\n%s", status)
 	}
 	c.Launch(t, old)
-	if state := old.Wait(t, waitTimeout); !state.Success() || !strings.Contains(old.Log(), "was removed") {
-		t.Errorf("the old machine's member ends with %v:\n%s", state, tail(old.Log()))
+	if state := old.Wait(t, harness.WaitTimeout); !state.Success() || !strings.Contains(old.Log(), "was removed") {
+		t.Errorf("the old machine's member ends with %v:\n%s", state, harness.Tail(old.Log()))
 	}
 }

@@ -1,4 +1,4 @@
-package e2e
+package members
 
 import (
 	"os"
@@ -12,12 +12,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
 // demoProcesses returns the paths in /proc of the demo's children, whose home is below tmp.
 func demoProcesses(t *testing.T, tmp string) (found []string) {
-	for _, path := range must[[]string](t)(filepath.Glob("/proc/[0-9]*/environ")) {
+	for _, path := range harness.Must[[]string](t)(filepath.Glob("/proc/[0-9]*/environ")) {
 		environ, _ := os.ReadFile(path) // the process may have exited
 		if strings.Contains(string(environ), "HOME="+tmp) {
 			found = append(found, filepath.Dir(path))
@@ -31,7 +32,7 @@ func requireDemoGone(t *testing.T, tmp string) {
 	if left := demoProcesses(t, tmp); len(left) > 0 {
 		t.Errorf("the demo left the processes %v", left)
 	}
-	if left := must[[]os.DirEntry](t)(os.ReadDir(tmp)); len(left) > 0 {
+	if left := harness.Must[[]os.DirEntry](t)(os.ReadDir(tmp)); len(left) > 0 {
 		t.Errorf("the demo left the files %v", left)
 	}
 }
@@ -40,7 +41,8 @@ func TestTheScriptedDemoMeasuresEachEvent(t *testing.T) {
 	t.Parallel()
 	tmp := t.TempDir()
 	// The children would not start if they saw the user's settings.
-	p := start(t, program.NewOutput(), tmp, []string{"TMPDIR=" + tmp, "MUSTER_LOG_LEVEL=invalid"}, muster, "demo")
+	p := harness.Start(t, program.NewOutput(), tmp,
+		[]string{"TMPDIR=" + tmp, "MUSTER_LOG_LEVEL=invalid"}, harness.Muster, "demo")
 	if state := p.Wait(t, 3*time.Minute); !state.Success() {
 		t.Fatalf("%v:\n%s", state, p.Log())
 	}
@@ -63,8 +65,8 @@ func TestTheScriptedDemoMeasuresEachEvent(t *testing.T) {
 func TestKeysDriveTheDemo(t *testing.T) {
 	t.Parallel()
 	tmp := t.TempDir()
-	r := startOnTerminal(t, []string{"TMPDIR=" + tmp}, nil, "demo")
-	mustRequest(t, "", "GET", r.await(t, `Console +http://(\S+)`)[1], "")
+	r := harness.StartOnTerminal(t, []string{"TMPDIR=" + tmp}, nil, "demo")
+	harness.MustRequest(t, "", "GET", r.Await(t, `Console +http://(\S+)`)[1], "")
 
 	for _, step := range []struct{ key, want string }{
 		{"h", `h1 +dead +(SUSPECT|removed) +0 `},
@@ -75,30 +77,30 @@ func TestKeysDriveTheDemo(t *testing.T) {
 		{"l", `there is no leader`},
 		{"b", `all serving`},
 	} {
-		r.keyboard.WriteString(step.key)
-		r.await(t, step.want)
+		r.Keyboard.WriteString(step.key)
+		r.Await(t, step.want)
 
-		lines := strings.Split(r.screen(), "\n")
+		lines := strings.Split(r.Screen(), "\n")
 		if len(lines) > 24 || slices.ContainsFunc(lines, func(line string) bool { return len(line) > 80 }) {
-			t.Errorf("the screen is larger than the terminal:\n%s", r.screen())
+			t.Errorf("the screen is larger than the terminal:\n%s", r.Screen())
 		}
 	}
-	r.await(t, `h4 +running +PASSING +[1-9]\d* +0 `)
-	explain := strings.Fields(r.await(t, `Explain +muster (.*)`)[1])
-	requireText(t, runProgram(t, nil, "", muster, explain...).stdout, "4 of 4")
+	r.Await(t, `h4 +running +PASSING +[1-9]\d* +0 `)
+	explain := strings.Fields(r.Await(t, `Explain +muster (.*)`)[1])
+	harness.RequireText(t, harness.RunProgram(t, nil, "", harness.Muster, explain...).Stdout, "4 of 4")
 
-	r.keyboard.WriteString("dddd")
-	r.await(t, "No host is left in DNS")
-	r.keyboard.WriteString("b")
-	r.await(t, `Drained host h4 .*\n.*all serving`)
-	r.keyboard.WriteString("hhhh")
-	r.await(t, "No host is confirmed")
+	r.Keyboard.WriteString("dddd")
+	r.Await(t, "No host is left in DNS")
+	r.Keyboard.WriteString("b")
+	r.Await(t, `Drained host h4 .*\n.*all serving`)
+	r.Keyboard.WriteString("hhhh")
+	r.Await(t, "No host is confirmed")
 
-	r.keyboard.WriteString("q")
+	r.Keyboard.WriteString("q")
 	if err := r.Wait(); err != nil {
 		t.Errorf("after q: %v", err)
 	}
-	if must[*unix.Termios](t)(unix.IoctlGetTermios(int(r.keyboard.Fd()), unix.TCGETS)).Lflag&unix.ECHO == 0 {
+	if harness.Must[*unix.Termios](t)(unix.IoctlGetTermios(int(r.Keyboard.Fd()), unix.TCGETS)).Lflag&unix.ECHO == 0 {
 		t.Error("the terminal is still in raw mode")
 	}
 	requireDemoGone(t, tmp)
@@ -108,12 +110,12 @@ func TestNoProcessOutlivesTheDemo(t *testing.T) {
 	t.Parallel()
 	for _, signal := range []syscall.Signal{syscall.SIGHUP, syscall.SIGKILL} {
 		tmp := t.TempDir()
-		p := start(t, program.NewOutput(), tmp, []string{"TMPDIR=" + tmp}, muster, "demo")
-		eventually(t, "the demo has children", func() bool { return len(demoProcesses(t, tmp)) > 6 })
+		p := harness.Start(t, program.NewOutput(), tmp, []string{"TMPDIR=" + tmp}, harness.Muster, "demo")
+		harness.Eventually(t, "the demo has children", func() bool { return len(demoProcesses(t, tmp)) > 6 })
 		p.Signal(t, signal)
-		p.Wait(t, waitTimeout)
+		p.Wait(t, harness.WaitTimeout)
 
-		eventually(t, "the children have exited", func() bool { return len(demoProcesses(t, tmp)) == 0 })
+		harness.Eventually(t, "the children have exited", func() bool { return len(demoProcesses(t, tmp)) == 0 })
 		if signal != syscall.SIGKILL {
 			requireDemoGone(t, tmp)
 		}

@@ -1,4 +1,4 @@
-package e2e
+package members
 
 import (
 	"encoding/json"
@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/paste"
 )
 
@@ -13,7 +14,7 @@ import (
 func awaitAdvice(t *testing.T, sh *paste.Shell, start string, placeholders ...string) string {
 	t.Helper()
 	var report string
-	eventually(t, "doctor advises "+start, func() bool {
+	harness.Eventually(t, "doctor advises "+start, func() bool {
 		report, _ = sh.Try(t, "muster ctl doctor")
 		return strings.Contains(report, start)
 	})
@@ -21,53 +22,53 @@ func awaitAdvice(t *testing.T, sh *paste.Shell, start string, placeholders ...st
 }
 
 // shellFor returns a shell whose commands reach a member that needs no credentials.
-func shellFor(t *testing.T, m *Member) *paste.Shell {
+func shellFor(t *testing.T, m *harness.Member) *paste.Shell {
 	t.Helper()
-	sh := paste.NewShell(t, muster)
+	sh := paste.NewShell(t, harness.Muster)
 	sh.Env = []string{"MUSTERCTL_ENDPOINTS=" + m.Client}
 	return sh
 }
 
 func TestDeadLettersAreReplayedAsAdvisedWhateverTheQueuesName(t *testing.T) {
 	t.Parallel()
-	m := startCluster(t, 1).Members[0]
+	m := harness.StartCluster(t, 1).Members[0]
 	sh := shellFor(t, m)
 	queue := m.Client + "/v1/queues/-1%20it's%60"
-	mustRequest(t, "", "POST", queue+"/items", "hello")
+	harness.MustRequest(t, "", "POST", queue+"/items", "hello")
 	var item struct{ ID, Lease json.RawMessage }
-	if err := json.Unmarshal([]byte(mustRequest(t, "", "POST", queue+"/claim?wait=0", "")), &item); err != nil {
+	if err := json.Unmarshal([]byte(harness.MustRequest(t, "", "POST", queue+"/claim?wait=0", "")), &item); err != nil {
 		t.Fatal(err)
 	}
 	nack := fmt.Sprintf("/items/%s/nack?max_attempts=1&lease=%s", item.ID, item.Lease)
-	mustRequest(t, "", "POST", queue+strings.ReplaceAll(nack, `"`, ""), "")
+	harness.MustRequest(t, "", "POST", queue+strings.ReplaceAll(nack, `"`, ""), "")
 
-	wantText(t, sh.Run(t, awaitAdvice(t, sh, "muster ctl queue dead")), "hello")
+	harness.WantText(t, sh.Run(t, awaitAdvice(t, sh, "muster ctl queue dead")), "hello")
 	sh.Run(t, awaitAdvice(t, sh, "muster ctl queue replay"))
-	wantText(t, mustRequest(t, "", "GET", queue, ""), `"dead":0`)
+	harness.WantText(t, harness.MustRequest(t, "", "GET", queue, ""), `"dead":0`)
 }
 
 func TestTheAdviceForAFailedWorkerShowsIt(t *testing.T) {
 	t.Parallel()
-	m := startCluster(t, 1).Members[0]
+	m := harness.StartCluster(t, 1).Members[0]
 	sh := shellFor(t, m)
-	program := newMember(t, "program") // any program with a port
+	program := harness.NewMember(t, "program") // any program with a port
 	program.Start(t)
 	sh.Start(t, fmt.Sprintf("muster agent --endpoints %s --node-name h1 --dns-listen= --service "+
 		`'{name: mailer, checks: [{tcp: "%s", interval: 1s, fall: 1}]}'`, m.Client, program.Client))
-	eventually(t, "the worker is shown without --workers", func() bool {
+	harness.Eventually(t, "the worker is shown without --workers", func() bool {
 		out, err := sh.Try(t, "muster ctl service show mailer")
 		return err == nil && strings.Contains(out, "PASSING")
 	})
 	sh.Run(t, "muster ctl service set mailer --dns-ttl 5")
-	wantText(t, sh.Run(t, "muster ctl service show mailer"), "add --workers to see 1 instance")
+	harness.WantText(t, sh.Run(t, "muster ctl service show mailer"), "add --workers to see 1 instance")
 
 	program.Kill()
-	wantText(t, sh.Run(t, awaitAdvice(t, sh, "muster ctl service show")), "h1-mailer", "CRITICAL")
+	harness.WantText(t, sh.Run(t, awaitAdvice(t, sh, "muster ctl service show")), "h1-mailer", "CRITICAL")
 }
 
 func TestARoleThatApplySkipsIsGrantedAsAdvised(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
+	c := harness.StartManaged(t, 1)
 	sh := c.Shell(t)
 	out := sh.Run(t, `set -e; muster ctl role add base; muster ctl role add -- '-shop readers'
 		muster ctl token create --for client --uses 5 --role base > token
@@ -75,5 +76,5 @@ func TestARoleThatApplySkipsIsGrantedAsAdvised(t *testing.T) {
 		echo '{version: 1, holders: {"client:billing": [base, "-shop readers"]}, end: true}' > cluster.yaml
 		muster ctl apply cluster.yaml --yes || true`)
 	sh.Run(t, paste.Command(t, out, "muster ctl user grant-role"))
-	wantText(t, c.Ctl(t, "user", "get", "client:billing"), "-shop readers")
+	harness.WantText(t, c.Ctl(t, "user", "get", "client:billing"), "-shop readers")
 }

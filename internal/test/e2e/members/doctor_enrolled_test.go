@@ -1,4 +1,4 @@
-package e2e
+package members
 
 import (
 	"path/filepath"
@@ -10,23 +10,26 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 func TestDoctorTellsOnlyRootAboutTheCAAndRevokedHosts(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 2)
+	c := harness.StartManaged(t, 2)
 	const advice = "The CA keys have not been exported"
-	eventually(t, "a new cluster is well, with advice", func() bool {
+	harness.Eventually(t, "a new cluster is well, with advice", func() bool {
 		r := c.TryCtl(t, "doctor", "--services")
-		return r.code == 0 && strings.Contains(r.stdout, "All is well") && strings.Contains(r.stdout, advice)
+		return r.Code == 0 && strings.Contains(r.Stdout, "All is well") && strings.Contains(r.Stdout, advice)
 	})
 
-	if out := c.TryCtl(t, "doctor", "-w=json").stdout; !strings.Contains(out, `"certificates":[{"url":"https://`) || !strings.Contains(out, `"not_after":"2`) {
+	out := c.TryCtl(t, "doctor", "-w=json").Stdout
+	if !strings.Contains(out, `"certificates":[{"url":"https://`) || !strings.Contains(out, `"not_after":"2`) {
 		t.Errorf("doctor does not list the members' certificates: %s", out)
 	}
 
-	token := must[enroll.Token](t)(enroll.ParseToken(c.Token(t, "--for=agent")))
-	must[*profile.Profile](t)(profile.Enroll(within(t, waitTimeout), filepath.Join(t.TempDir(), "identity"), token, "h1", nil))
+	token := harness.Must[enroll.Token](t)(enroll.ParseToken(c.Token(t, "--for=agent")))
+	harness.Must[*profile.Profile](t)(profile.Enroll(harness.Within(t, harness.WaitTimeout),
+		filepath.Join(t.TempDir(), "identity"), token, "h1", nil))
 	c.Ctl(t, "put", hostrecord.HostKey("h1"), string(hostrecord.Encode(hostrecord.Host{Lost: time.Now()})))
 	c.Ctl(t, "identity", "revoke", "agent:h1")
 	if said := c.Ctl(t, "explain", "node", "h1"); !strings.Contains(said, "The identity of h1 was revoked") {
@@ -41,19 +44,22 @@ func TestDoctorTellsOnlyRootAboutTheCAAndRevokedHosts(t *testing.T) {
 	c.Ctl(t, "user", "grant-role", "ann", "reader")
 	m1 := regexp.MustCompile(`(\w+), started, m1,`).FindStringSubmatch(c.Ctl(t, "member", "list"))[1]
 	// The leader refuses until the members have been connected for five seconds.
-	eventually(t, "m1 is removed", func() bool { return c.TryCtl(t, "member", "remove", m1).code == 0 })
+	harness.Eventually(t, "m1 is removed", func() bool { return c.TryCtl(t, "member", "remove", m1).Code == 0 })
 
 	first := "--endpoints=" + c.Members[0].URL(c.Members[0].Client)
 	secrets := []string{advice, "Removed members may still have the CA keys: m1.", "The host h1 was revoked."}
 	root, ann := c.TryCtl(t, "doctor", first), c.TryCtl(t, "doctor", first, "--user=ann:pw")
 	for _, text := range secrets {
-		if !strings.Contains(root.stdout, text) || strings.Contains(ann.stdout, text) || !strings.Contains(ann.stdout, "The host h1 is lost.") {
-			t.Errorf("only root must see %q, but root got\n%s%s\nand ann got\n%s%s", text, root.stdout, root.stderr, ann.stdout, ann.stderr)
+		if !strings.Contains(root.Stdout, text) || strings.Contains(ann.Stdout, text) ||
+			!strings.Contains(ann.Stdout, "The host h1 is lost.") {
+			t.Errorf("only root must see %q, but root got\n%s%s\nand ann got\n%s%s",
+				text, root.Stdout, root.Stderr, ann.Stdout, ann.Stderr)
 		}
 	}
 
-	c.TryCtl(t, "auth", "disable", first).says(t, 0, "Warning: without authentication, enrolled hosts are not confined")
-	eventually(t, "doctor reports that authentication is disabled", func() bool {
-		return strings.Contains(c.TryCtl(t, "doctor", first).stdout, "Authentication is disabled, so enrolled hosts are not confined.")
+	c.TryCtl(t, "auth", "disable", first).Says(t, 0, "Warning: without authentication, enrolled hosts are not confined")
+	harness.Eventually(t, "doctor reports that authentication is disabled", func() bool {
+		return strings.Contains(c.TryCtl(t, "doctor", first).Stdout,
+			"Authentication is disabled, so enrolled hosts are not confined.")
 	})
 }

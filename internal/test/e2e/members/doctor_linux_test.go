@@ -1,4 +1,4 @@
-package e2e
+package members
 
 import (
 	"crypto/rand"
@@ -16,6 +16,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
@@ -24,20 +25,20 @@ import (
 // to appear or clear.
 func awaitDoctorOutput(t *testing.T, args []string, wants ...string) {
 	t.Helper()
-	var r result
+	var r harness.Result
 	defer func() {
 		if t.Failed() {
-			t.Logf("exit code %d, %s%s", r.code, r.stdout, r.stderr)
+			t.Logf("exit code %d, %s%s", r.Code, r.Stdout, r.Stderr)
 		}
 	}()
-	eventually(t, fmt.Sprintf("doctor prints %q", wants), func() bool {
-		r = runProgram(t, nil, "", muster, append([]string{"ctl", "doctor"}, args...)...)
+	harness.Eventually(t, fmt.Sprintf("doctor prints %q", wants), func() bool {
+		r = harness.RunProgram(t, nil, "", harness.Muster, append([]string{"ctl", "doctor"}, args...)...)
 		for _, want := range wants {
-			if !strings.Contains(r.stdout, want) {
+			if !strings.Contains(r.Stdout, want) {
 				return false
 			}
 		}
-		return (r.code == 0) == strings.HasPrefix(r.stdout, "All is well")
+		return (r.Code == 0) == strings.HasPrefix(r.Stdout, "All is well")
 	})
 }
 
@@ -46,7 +47,7 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 	t.Parallel()
 	c := newJoiningCluster(t, 3, "")
 	m1, m2, m3 := c.Members[0], c.Members[1], c.Members[2]
-	v := newVolume(t, "400m")
+	v := harness.NewVolume(t, "400m")
 	m3.Dir = filepath.Join(v.Dir, "data")
 	for _, m := range c.Members {
 		m.Args = append(m.Args, "--quota-backend-bytes=2000000", "--auto-compaction-retention=0")
@@ -56,10 +57,10 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 		m.AwaitReady(t)
 	}
 	args := []string{"--endpoints=" + m1.Client}
-	cl := connect(t, m1.Client)
-	put(t, cl, disputedKey, trueValue)
+	cl := harness.Connect(t, m1.Client)
+	harness.Put(t, cl, harness.DisputedKey, harness.TrueValue)
 	c.CatchUp(t)
-	restart := func(t *testing.T, m *Member, flags ...string) {
+	restart := func(t *testing.T, m *harness.Member, flags ...string) {
 		t.Helper()
 		m.Stop(t)
 		before := m.Args
@@ -84,12 +85,12 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 		}, []string{"There is no quorum", "Not running: m2 and m3.", "Start them"}},
 		{"a slow disk", func(t *testing.T) func(*testing.T) {
 			const syncs = "fsync,fdatasync"
-			strace := start(t, program.NewOutput(), "", nil, prereq.Strace(t),
+			strace := harness.Start(t, program.NewOutput(), "", nil, prereq.Strace(t),
 				"-f", "-p", fmt.Sprint(m2.Cmd.Process.Pid), "-e", "trace="+syncs, "-e", "inject="+syncs+":delay_enter=200000")
 			return func(*testing.T) { strace.Kill() }
 		}, []string{"m2 has a slow disk"}},
 		{"a full disk", func(t *testing.T) func(*testing.T) {
-			f := must[*os.File](t)(os.Create(ballast))
+			f := harness.Must[*os.File](t)(os.Create(ballast))
 			defer f.Close()
 			if _, err := io.CopyN(f, rand.Reader, 1<<30); err == nil {
 				t.Fatal("the disk did not fill up")
@@ -102,12 +103,13 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 		}, []string{"The disk of m3 is full", "Free space"}},
 		{"the quota is near", func(t *testing.T) func(*testing.T) {
 			for i := range 17 {
-				put(t, cl, fmt.Sprint("large/", i), strings.Repeat("x", 100_000))
+				harness.Put(t, cl, fmt.Sprint("large/", i), strings.Repeat("x", 100_000))
 			}
 			return func(t *testing.T) {
 				sh := shellFor(t, m1)
 				compact := awaitAdvice(t, sh, "muster ctl compaction", "REVISION", "$revision")
-				r := must[*clientv3.DeleteResponse](t)(cl.Delete(within(t, waitTimeout), "large/", clientv3.WithPrefix()))
+				r := harness.Must[*clientv3.DeleteResponse](t)(cl.Delete(harness.Within(t, harness.WaitTimeout),
+					"large/", clientv3.WithPrefix()))
 				sh.Run(t, fmt.Sprintf("revision=%d; %s", r.Header.Revision, compact))
 			}
 		}, []string{"% of the quota of 2.0 MB", "Compact the history"}},
@@ -121,9 +123,9 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 		}, []string{"The clock of m2 is 1h0m", "ahead of the others'", "NTP"}},
 		{"a diverged member", func(t *testing.T) func(*testing.T) {
 			m2.Stop(t)
-			alterCheckpoint(t, m2, trueValue, forgedValue)
+			harness.AlterCheckpoint(t, m2, harness.TrueValue, harness.ForgedValue)
 			m2.Launch(t)
-			m2.Wait(t, waitTimeout)
+			m2.Wait(t, harness.WaitTimeout)
 			return func(t *testing.T) {
 				if err := os.RemoveAll(m2.Dir); err != nil {
 					t.Fatal(err)
@@ -136,7 +138,8 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 		awaitDoctorOutput(t, args, c.wants...)
 		heal(t)
 		awaitDoctorOutput(t, args, "All is well: 3 members are serving")
-		if kvs := get(t, cl, disputedKey).Kvs; len(kvs) != 1 || string(kvs[0].Value) != trueValue {
+		kvs := harness.Get(t, cl, harness.DisputedKey).Kvs
+		if len(kvs) != 1 || string(kvs[0].Value) != harness.TrueValue {
 			t.Errorf("the key is now %v", kvs)
 		}
 		if t.Failed() {
@@ -150,7 +153,7 @@ func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
 // the proxy's address.
 func startSkewProxy(t *testing.T, to string) string {
 	t.Helper()
-	l := must[net.Listener](t)(net.Listen("tcp", "127.0.0.1:0"))
+	l := harness.Must[net.Listener](t)(net.Listen("tcp", "127.0.0.1:0"))
 	t.Cleanup(func() { l.Close() })
 	date := regexp.MustCompile(`Date: [^\r]+`)
 	go func() {
@@ -189,21 +192,22 @@ func startSkewProxy(t *testing.T, to string) string {
 
 func TestTheDoctorSeesACertificateThatIsAboutToExpire(t *testing.T) {
 	t.Parallel()
-	d := issue(t, "m1")
-	c := newCluster(t, 1)
+	d := harness.IssueCertificates(t, "m1")
+	c := harness.NewCluster(t, 1)
 	c.Secure(d)
 	m := c.Members[0]
 	file := d.Path("m1", "server.crt")
-	good := must[[]byte](t)(os.ReadFile(file))
+	good := harness.Must[[]byte](t)(os.ReadFile(file))
 	block, rest := pem.Decode(good)
-	leaf := must[*x509.Certificate](t)(x509.ParseCertificate(block.Bytes))
-	ca := must[[]byte](t)(os.ReadFile(d.Path("ca.crt")))
+	leaf := harness.Must[*x509.Certificate](t)(x509.ParseCertificate(block.Bytes))
+	ca := harness.Must[[]byte](t)(os.ReadFile(d.Path("ca.crt")))
 	caBlock, _ := pem.Decode(ca)
-	keyFile := must[[]byte](t)(os.ReadFile(d.Path("ca.key")))
+	keyFile := harness.Must[[]byte](t)(os.ReadFile(d.Path("ca.key")))
 	keyBlock, _ := pem.Decode(keyFile)
-	key := must[any](t)(x509.ParsePKCS8PrivateKey(keyBlock.Bytes))
+	key := harness.Must[any](t)(x509.ParsePKCS8PrivateKey(keyBlock.Bytes))
 	leaf.NotBefore, leaf.NotAfter = time.Now().Add(-90*24*time.Hour), time.Now().Add(5*time.Hour)
-	der := must[[]byte](t)(x509.CreateCertificate(rand.Reader, leaf, must[*x509.Certificate](t)(x509.ParseCertificate(caBlock.Bytes)), leaf.PublicKey, key))
+	der := harness.Must[[]byte](t)(x509.CreateCertificate(rand.Reader, leaf,
+		harness.Must[*x509.Certificate](t)(x509.ParseCertificate(caBlock.Bytes)), leaf.PublicKey, key))
 	if err := os.WriteFile(file, append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), rest...), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package e2e
+package members
 
 import (
 	"os"
@@ -6,27 +6,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/paste"
 )
-
-// adminShell returns a terminal of the cluster's administrator.
-func (c *managedCluster) adminShell(t *testing.T) *paste.Shell {
-	t.Helper()
-	sh := paste.NewShell(t, muster)
-	sh.Env = c.Environ()
-	return sh
-}
-
-// awaitPrinted repeats a command line until its output contains want, and returns that output.
-func awaitPrinted(t *testing.T, sh *paste.Shell, line, want string) (out string) {
-	t.Helper()
-	eventually(t, line+" prints "+want, func() bool {
-		out, _ = sh.Try(t, line)
-		return strings.Contains(out, want)
-	})
-	return out
-}
 
 // addUnstartedVoter adds a second voter to a cluster of one, as etcdctl may, and returns doctor's
 // report.
@@ -34,8 +17,8 @@ func addUnstartedVoter(t *testing.T, sh *paste.Shell, peerURL string) (report st
 	t.Helper()
 	sh.Run(t, "muster ctl put greeting hello")
 	sh.Run(t, `ln -s "$(command -v muster)" etcdctl`)
-	wantText(t, sh.Run(t, "./etcdctl member add second --peer-urls "+peerURL), "Warning: writes have stopped")
-	report = awaitPrinted(t, sh, "muster ctl doctor", "has never been started")
+	harness.WantText(t, sh.Run(t, "./etcdctl member add second --peer-urls "+peerURL), "Warning: writes have stopped")
+	report = harness.AwaitPrinted(t, sh, "muster ctl doctor", "has never been started")
 	if strings.Contains(report, "member remove") {
 		t.Errorf("doctor advises a removal without a quorum:\n%s", report)
 	}
@@ -44,28 +27,29 @@ func addUnstartedVoter(t *testing.T, sh *paste.Shell, peerURL string) (report st
 
 func requireGreetingAndWrites(t *testing.T, sh *paste.Shell) {
 	t.Helper()
-	awaitPrinted(t, sh, "muster ctl put other value", "OK")
-	wantText(t, sh.Run(t, "muster ctl get greeting"), "hello")
+	harness.AwaitPrinted(t, sh, "muster ctl put other value", "OK")
+	harness.WantText(t, sh.Run(t, "muster ctl get greeting"), "hello")
 }
 
 func TestDoctorsAdviceForAnUnstartedVoterRestoresTheQuorum(t *testing.T) {
 	t.Parallel()
-	stage := func(t *testing.T) (*Member, *paste.Shell, string) {
+	stage := func(t *testing.T) (*harness.Member, *paste.Shell, string) {
 		t.Helper()
 		t.Parallel()
-		m, sh := startCluster(t, 1).Members[0], paste.NewShell(t, muster)
+		m, sh := harness.StartCluster(t, 1).Members[0], paste.NewShell(t, harness.Muster)
 		sh.Env = []string{"MUSTERCTL_ENDPOINTS=" + m.Client}
-		out := sh.Run(t, "muster ctl member add learner --learner --peer-urls http://"+freePort(t))
+		out := sh.Run(t, "muster ctl member add learner --learner --peer-urls http://"+harness.FreePort(t))
 		if strings.Contains(out, "Warning") {
 			t.Errorf("a learner stops no writes:\n%s", out)
 		}
 		sh.Run(t, paste.Command(t, sh.Run(t, "muster ctl doctor || true"), "muster ctl member remove"))
-		return m, sh, addUnstartedVoter(t, sh, "http://"+freePort(t))
+		return m, sh, addUnstartedVoter(t, sh, "http://"+harness.FreePort(t))
 	}
 
 	t.Run("start", func(t *testing.T) {
 		_, sh, report := stage(t)
-		own := append([]string{"--dns-listen=", "--listen-client-urls=http://" + freePort(t)}, cluster.FastElections...)
+		own := append([]string{"--dns-listen=", "--listen-client-urls=http://" + harness.FreePort(t)},
+			cluster.FastElections...)
 		command := paste.Command(t, report, "muster server", "NAME", "second", "NEW-DIR", "data")
 		sh.Start(t, command+" "+strings.Join(own, " "))
 		requireGreetingAndWrites(t, sh)
@@ -81,38 +65,39 @@ func TestDoctorsAdviceForAnUnstartedVoterRestoresTheQuorum(t *testing.T) {
 
 	t.Run("secure", func(t *testing.T) {
 		t.Parallel()
-		c := startManaged(t, 1)
-		first, second, sh := c.Members[0], c.NewMember(t), c.adminShell(t)
+		c := harness.StartManaged(t, 1)
+		first, second, sh := c.Members[0], c.NewMember(t), c.AdminShell(t)
 		report := addUnstartedVoter(t, sh, second.URL(second.Peer))
 
 		first.Stop(t)
 		sh.Run(t, paste.Command(t, report, "cluster recover --data-dir", "DIR", first.Dir))
-		c.Launch(t, first, append(listenFlags(first), "--init="+first.Client)...)
+		c.Launch(t, first, append(harness.ListenFlags(first), "--init="+first.Client)...)
 		requireGreetingAndWrites(t, sh)
 
 		sh.Run(t, paste.Command(t, report, "muster ctl token create")+" > token")
-		c.Launch(t, second, append(listenFlags(second), "--enroll-file="+sh.Dir+"/token")...)
+		c.Launch(t, second, append(harness.ListenFlags(second), "--enroll-file="+sh.Dir+"/token")...)
 		second.AwaitReady(t)
 	})
 }
 
 func TestDoctorTellsAnUnstartedLearnerOfASecureClusterToEnroll(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
-	m, sh := c.NewMember(t), c.adminShell(t)
+	c := harness.StartManaged(t, 1)
+	m, sh := c.NewMember(t), c.AdminShell(t)
 	sh.Run(t, "muster ctl member add second --learner --peer-urls "+m.URL(m.Peer))
-	report := awaitPrinted(t, sh, "muster ctl doctor", "has never been started")
+	report := harness.AwaitPrinted(t, sh, "muster ctl doctor", "has never been started")
 
 	sh.Run(t, paste.Command(t, report, "muster ctl token create", "NAME", "second")+" > token")
 	server := paste.Command(t, report, "muster server", "FILE", "token", "NEW-DIR", "data", "NAME", "second")
-	sh.Start(t, server+" --dns-listen= "+strings.Join(slices.Concat(listenFlags(m)[1:], cluster.FastElections), " "))
-	awaitPrinted(t, sh, "muster ctl doctor", "All is well: 2 members")
+	sh.Start(t, server+" --dns-listen= "+strings.Join(slices.Concat(harness.ListenFlags(m)[1:], cluster.FastElections),
+		" "))
+	harness.AwaitPrinted(t, sh, "muster ctl doctor", "All is well: 2 members")
 }
 
 func TestCtlTellsTheOnlyAdministratorHowToReplaceALostProfile(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
-	m, sh := c.Members[0], c.adminShell(t)
+	c := harness.StartManaged(t, 1)
+	m, sh := c.Members[0], c.AdminShell(t)
 	sh.Run(t, "muster ctl put greeting hello")
 	if err := os.RemoveAll(c.Profile("default")); err != nil {
 		t.Fatal(err)
@@ -121,11 +106,11 @@ func TestCtlTellsTheOnlyAdministratorHowToReplaceALostProfile(t *testing.T) {
 	const flag = "--new-admin-profile"
 	for _, command := range []string{"get greeting", "enroll"} {
 		out, _ := sh.Try(t, "muster ctl --command-timeout 1s --endpoints "+m.URL(m.Client)+" "+command)
-		wantText(t, out, "restart a member once with "+flag)
+		harness.WantText(t, out, "restart a member once with "+flag)
 	}
 
 	m.Stop(t)
-	c.Launch(t, m, slices.Concat(listenFlags(m), []string{"--init=" + m.Client, flag})...)
-	awaitPrinted(t, sh, "muster ctl --profile default get greeting", "hello")
+	c.Launch(t, m, slices.Concat(harness.ListenFlags(m), []string{"--init=" + m.Client, flag})...)
+	harness.AwaitPrinted(t, sh, "muster ctl --profile default get greeting", "hello")
 	sh.Run(t, "muster ctl token create --for agent")
 }

@@ -1,15 +1,17 @@
-package e2e
+package members
 
 import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 func TestTheDoctorNamesAFollowerThatNearsItsMemory(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3, "--quota-backend-bytes=1000000000000000", "--initial-auto-compaction-retention=0")
-	leader := c.Leader(t, connect(t, c.Endpoints()...))
+	c := harness.StartCluster(t, 3, "--quota-backend-bytes=1000000000000000", "--initial-auto-compaction-retention=0")
+	leader := c.Leader(t, harness.Connect(t, c.Endpoints()...))
 	args := []string{"--endpoints=" + leader.Client}
 	awaitDoctorOutput(t, args, "All is well", "is too large for the memory", "set --quota-backend-bytes ")
 
@@ -18,17 +20,17 @@ func TestTheDoctorNamesAFollowerThatNearsItsMemory(t *testing.T) {
 	small.Env = append(small.Env, "GOMEMLIMIT=128MiB") // the log's buffers alone can fill most of 64 MiB
 	small.Start(t)
 
-	cl := connect(t, leader.Client)
+	cl := harness.Connect(t, leader.Client)
 	for range 96 {
-		put(t, cl, "k", strings.Repeat("x", 1<<20))
+		harness.Put(t, cl, "k", strings.Repeat("x", 1<<20))
 	}
 
 	awaitDoctorOutput(t, args, small.Name+" may run out of memory", "--auto-compaction-retention auto")
-	eventually(t, "the leader lists the problem", func() bool {
-		return metric(t, leader, `muster_problems{kind="cluster",severity="warning"}`) == 1
+	harness.Eventually(t, "the leader lists the problem", func() bool {
+		return harness.Metric(t, leader, `muster_problems{kind="cluster",severity="warning"}`) == 1
 	})
 
-	if _, err := cl.Compact(within(t, waitTimeout), 97); err != nil {
+	if _, err := cl.Compact(harness.Within(t, harness.WaitTimeout), 97); err != nil {
 		t.Fatal(err)
 	}
 	awaitDoctorOutput(t, args, "All is well")

@@ -1,19 +1,12 @@
-package e2e
+package members
 
 import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
-
-// requireOutput runs code on h, and checks whether it succeeds and that it prints want.
-func requireOutput(t *testing.T, h *cluster.Host, code string, succeeds bool, want string) {
-	t.Helper()
-	if out, err := h.Try("exec 2>&1; " + code); (err == nil) != succeeds || !strings.Contains(out, want) {
-		t.Fatalf("%s: got error %v, want success %v and %q:\n%s", code, err, succeeds, want, out)
-	}
-}
 
 func TestAProfileJudgesAndFollowsThePresentMembers(t *testing.T) {
 	t.Parallel()
@@ -25,9 +18,10 @@ func TestAProfileJudgesAndFollowsThePresentMembers(t *testing.T) {
 		laptop.Await("muster ctl get greeting && muster ctl profile show | grep " + m4.URL())
 
 		m4.Kill()
-		requireOutput(t, laptop, "muster ctl --profile ~/idle endpoint health --command-timeout 1s", false, m4.URL()+" is unhealthy")
+		harness.RequireOutput(t, laptop, "muster ctl --profile ~/idle endpoint health --command-timeout 1s",
+			false, m4.URL()+" is unhealthy")
 		laptop.Await("muster ctl member remove $(muster ctl member list | grep ' m4,' | cut -d, -f1)")
-		requireOutput(t, laptop, "muster ctl --profile ~/idle endpoint health", true, "is healthy")
+		harness.RequireOutput(t, laptop, "muster ctl --profile ~/idle endpoint health", true, "is healthy")
 		laptop.Await("muster ctl get greeting && ! muster ctl profile show | grep " + m4.URL())
 	})
 }
@@ -56,8 +50,8 @@ func TestADrillLeavesProductionAlone(t *testing.T) {
 			muster ctl --endpoints 127.0.0.1:12379 get greeting --print-value-only
 			muster ctl --profile ./admin-2 token create --for client --name anne --role root > token 2> /dev/null
 			muster ctl enroll --enroll-file token || true`
-		requireOutput(t, laptop, drill, true, "hello\nhello\nError: the token is for a restored cluster")
-		requireOutput(t, laptop, "muster ctl --profile ~/admin profile show", true, p.Host("m1").URL())
+		harness.RequireOutput(t, laptop, drill, true, "hello\nhello\nError: the token is for a restored cluster")
+		harness.RequireOutput(t, laptop, "muster ctl --profile ~/admin profile show", true, p.Host("m1").URL())
 		if after := laptop.Run(fingerprint); after != before {
 			t.Errorf("the archive or the profile changed from\n%s\nto\n%s", before, after)
 		}

@@ -1,4 +1,4 @@
-package e2e
+package members
 
 import (
 	"fmt"
@@ -7,27 +7,31 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/paste"
 )
 
 func TestDoctorAdvisesAVolumeThatHasRoomForHistory(t *testing.T) {
 	t.Parallel()
-	v, m := newVolume(t, "384m"), newMember(t, "m0", "--auto-compaction-retention=auto")
+	v, m := harness.NewVolume(t, "384m"), harness.NewMember(t, "m0", "--auto-compaction-retention=auto")
 	m.Dir = filepath.Join(v.Dir, "data")
 	m.Start(t)
-	sh := paste.NewShell(t, muster)
+	sh := paste.NewShell(t, harness.Muster)
 	sh.Env = []string{"MUSTERCTL_ENDPOINTS=" + m.Client}
 
 	// This volume allows a store of 16 MiB.
-	cl := connect(t, m.Client)
+	cl := harness.Connect(t, m.Client)
 	for i := range 13 {
-		if _, err := cl.Put(within(t, waitTimeout), fmt.Sprint(i), strings.Repeat("x", 1<<20)); err != nil {
+		_, err := cl.Put(harness.Within(t, harness.WaitTimeout), fmt.Sprint(i), strings.Repeat("x", 1<<20))
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	report := awaitPrinted(t, sh, "muster ctl doctor --services && echo succeeded", "Enlarge the volume")
-	wantText(t, report, "succeeded")
+	report := harness.AwaitPrinted(t, sh, "muster ctl doctor --services && echo succeeded", "Enlarge the volume")
+	harness.WantText(t, report, "succeeded")
 
-	v.mount(t, "size="+regexp.MustCompile(`at least (\d+) GiB`).FindStringSubmatch(report)[1]+"g")
-	eventually(t, "the advice ends", func() bool { return !strings.Contains(sh.Run(t, "muster ctl doctor"), "volume") })
+	v.Mount(t, "size="+regexp.MustCompile(`at least (\d+) GiB`).FindStringSubmatch(report)[1]+"g")
+	harness.Eventually(t, "the advice ends", func() bool {
+		return !strings.Contains(sh.Run(t, "muster ctl doctor"), "volume")
+	})
 }

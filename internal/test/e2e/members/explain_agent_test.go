@@ -1,14 +1,16 @@
-package e2e
+package members
 
 import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 func TestExplainWorksThroughAnAgentWhileMembersFail(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3, "--bcrypt-cost=4")
+	c := harness.StartCluster(t, 3, "--bcrypt-cost=4")
 	direct := incident{t, c.Members[0], c.Members[0]}
 	for _, command := range []string{"put k v", "user add root:secret", "user grant-role root root", "auth enable"} {
 		direct.ctl(strings.Fields(command)...)
@@ -18,8 +20,9 @@ func TestExplainWorksThroughAnAgentWhileMembersFail(t *testing.T) {
 		"--endpoints="+c.Members[0].Client+","+c.Members[1].Client+","+c.Members[2].Client)
 	explain := func(flags ...string) func() string {
 		return func() string {
-			r := runProgram(t, nil, "", muster, append([]string{"ctl", "--endpoints=" + socket, "explain", "key", "k"}, flags...)...)
-			return r.stdout + r.stderr
+			r := harness.RunProgram(t, nil, "", harness.Muster,
+				append([]string{"ctl", "--endpoints=" + socket, "explain", "key", "k"}, flags...)...)
+			return r.Stdout + r.Stderr
 		}
 	}
 	direct.await("Authentication is enabled…through an agent", explain())

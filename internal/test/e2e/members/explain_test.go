@@ -1,4 +1,4 @@
-package e2e
+package members
 
 import (
 	"fmt"
@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -23,23 +24,25 @@ import (
 // test then asks another member to explain the problem.
 type incident struct {
 	*testing.T
-	through, asked *Member
+	through, asked *harness.Member
 }
 
 func (i incident) ctl(args ...string) string {
 	i.Helper()
-	r := runProgram(i.T, nil, "", muster, append([]string{"ctl", "--command-timeout=30s", "--endpoints=" + i.through.Client}, args...)...)
-	if r.code != 0 {
-		i.Fatalf("ctl %v: %s", args, r.stderr)
+	r := harness.RunProgram(i.T, nil, "", harness.Muster,
+		append([]string{"ctl", "--command-timeout=30s", "--endpoints=" + i.through.Client}, args...)...)
+	if r.Code != 0 {
+		i.Fatalf("ctl %v: %s", args, r.Stderr)
 	}
-	return strings.TrimSpace(r.stdout)
+	return strings.TrimSpace(r.Stdout)
 }
 
-func (i incident) background(args ...string) *process {
-	return start(i.T, program.NewOutput(), i.TempDir(), []string{"MUSTER_ENDPOINTS=" + i.through.Client}, muster, args...)
+func (i incident) background(args ...string) *harness.Process {
+	return harness.Start(i.T, program.NewOutput(), i.TempDir(),
+		[]string{"MUSTER_ENDPOINTS=" + i.through.Client}, harness.Muster, args...)
 }
 
-func (i incident) http(m *Member, method, path, body string) string {
+func (i incident) http(m *harness.Member, method, path, body string) string {
 	i.Helper()
 	q, _ := http.NewRequestWithContext(i.Context(), method, m.URL(m.Client)+path, strings.NewReader(body))
 	q.Close = true
@@ -61,7 +64,7 @@ func (i incident) register(service string) {
 func (i incident) await(want string, look func() string) string {
 	i.Helper()
 	pattern := regexp.MustCompile("(?s)" + strings.ReplaceAll(regexp.QuoteMeta(want), "…", ".*"))
-	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(300 * time.Millisecond) {
+	for deadline := time.Now().Add(harness.WaitTimeout); ; time.Sleep(300 * time.Millisecond) {
 		if got := look(); pattern.MatchString(got) {
 			return got
 		} else if time.Now().After(deadline) {
@@ -81,7 +84,7 @@ func (i incident) answers(route, want string) {
 }
 
 // hold starts a process that holds a lock.
-func (i incident) hold(name, ttl string) *process {
+func (i incident) hold(name, ttl string) *harness.Process {
 	p := i.background("ctl", "lock", name, "--ttl="+ttl)
 	i.answers("explain/lock?name="+name, "lock.acquired…127.0.0.1")
 	return p
@@ -155,10 +158,11 @@ var incidents = map[string]func(incident){
 	"a lock deleted through the proxy that holds it": func(i incident) {
 		socket := "unix://" + filepath.Join(i.TempDir(), "s")
 		i.background("grpc-proxy", "start", "--listen-addr="+socket, "--endpoints="+i.through.Client)
-		proxied := incident{i.T, &Member{}, &Member{}}
+		proxied := incident{i.T, &harness.Member{}, &harness.Member{}}
 		proxied.through.Client, proxied.asked.Client = socket, socket
 		i.await("OK", func() string {
-			return runProgram(i.T, nil, "", muster, "ctl", "--endpoints="+socket, "put", "proxied", "v").stdout
+			return harness.RunProgram(i.T, nil, "", harness.Muster, "ctl", "--endpoints="+socket,
+				"put", "proxied", "v").Stdout
 		})
 		proxied.background("ctl", "lock", "shared", "--ttl=60")
 		proxied.says("explain lock shared", "shared is held")
@@ -212,7 +216,7 @@ var incidents = map[string]func(incident){
 
 func TestExplainNamesTheCauseOfAnIncident(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3, "--election-timeout=2000")
+	c := harness.StartCluster(t, 3, "--election-timeout=2000")
 	done := make(chan bool)
 	// The subtests mostly wait, so run them all at once regardless of the number of processors.
 	for name, stage := range incidents {
@@ -225,7 +229,7 @@ func TestExplainNamesTheCauseOfAnIncident(t *testing.T) {
 
 func TestExplainReportsMemberDowntime(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3, "--election-timeout=1000")
+	c := harness.StartCluster(t, 3, "--election-timeout=1000")
 	m1, m2, m3 := c.Members[0], c.Members[1], c.Members[2]
 	i := incident{t, m3, m1}
 	i.answers("overview", `"missing":[]`)
@@ -257,7 +261,7 @@ func TestExplainReportsMemberDowntime(t *testing.T) {
 
 func TestExplainAndTopNameUsersOverTLS(t *testing.T) {
 	t.Parallel()
-	m := newMember(t, "m", "--auto-tls", "--bcrypt-cost=4")
+	m := harness.NewMember(t, "m", "--auto-tls", "--bcrypt-cost=4")
 	m.Args = append(m.Args, "--listen-client-urls=https://"+m.Client, "--advertise-client-urls=https://"+m.Client)
 	m.Start(t)
 	i := incident{t, m, m}

@@ -1,15 +1,17 @@
-package e2e
+package members
 
 import (
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 func TestWhoAndWhenSurviveRestartsOfAllMembers(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3, "--bcrypt-cost=4")
+	c := harness.StartCluster(t, 3, "--bcrypt-cost=4")
 	i := incident{t, c.Members[0], c.Members[1]}
 	for _, command := range []string{
 		"user add root:secret", "user grant-role root root", "user add ann:secret", "role add app",
@@ -40,8 +42,9 @@ func TestWhoAndWhenSurviveRestartsOfAllMembers(t *testing.T) {
 	i.background("agent", "--data-dir=.", "--user=root:secret", "--etcd-listen="+socket)
 	get := func(flags string) func() string {
 		return func() string {
-			r := runProgram(t, nil, "", muster, strings.Fields("ctl --endpoints="+socket+" "+ann+"get /app/k "+flags)...)
-			return r.stdout + r.stderr
+			r := harness.RunProgram(t, nil, "", harness.Muster,
+				strings.Fields("ctl --endpoints="+socket+" "+ann+"get /app/k "+flags)...)
+			return r.Stdout + r.Stderr
 		}
 	}
 	i.await("/app/k\none", get("--at="+first))
@@ -55,7 +58,7 @@ func TestWhoAndWhenSurviveRestartsOfAllMembers(t *testing.T) {
 
 func TestGetAtWorksWithAProfile(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
+	c := harness.StartManaged(t, 1)
 	c.Ctl(t, "put", "k", "old")
 	then := time.Now().Format(time.RFC3339Nano)
 	c.Ctl(t, "put", "k", "new")

@@ -1,4 +1,4 @@
-package e2e
+package members
 
 import (
 	"encoding/json"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/history"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
@@ -153,13 +154,13 @@ func TestHistoryNamesARevokedCaller(t *testing.T) {
 
 func TestHistoryCountsTheKeysOfALargeDeletion(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 1, "--history-keys=/config/")
-	client, endpoint := connect(t, c.Endpoints()...), "--endpoints="+c.Members[0].Client
+	c := harness.StartCluster(t, 1, "--history-keys=/config/")
+	client, endpoint := harness.Connect(t, c.Endpoints()...), "--endpoints="+c.Members[0].Client
 	for i := 100; i < 300; i++ {
-		put(t, client, fmt.Sprint("/config/", i), "v")
+		harness.Put(t, client, fmt.Sprint("/config/", i), "v")
 	}
-	runProgram(t, nil, "", muster, "ctl", endpoint, "del", "--prefix", "/config/")
-	out := must[[]byte](t)(exec.Command(muster, "ctl", endpoint, "history", "--kind=change").Output())
+	harness.RunProgram(t, nil, "", harness.Muster, "ctl", endpoint, "del", "--prefix", "/config/")
+	out := harness.Must[[]byte](t)(exec.Command(harness.Muster, "ctl", endpoint, "history", "--kind=change").Output())
 	if want := `delete further keys that begin with "/config/2" (72 times`; !strings.Contains(string(out), want) {
 		t.Errorf("no %s in:\n%s", want, out)
 	}

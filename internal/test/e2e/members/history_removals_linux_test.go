@@ -1,4 +1,4 @@
-package e2e
+package members
 
 import (
 	"fmt"
@@ -7,14 +7,15 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 func TestHistoryNamesWhoDeregistered(t *testing.T) {
 	t.Parallel()
-	m := startCluster(t, 1).Members[0]
+	m := harness.StartCluster(t, 1).Members[0]
 	ctl := func(args string) string {
-		cmd := exec.Command(muster, strings.Fields("ctl --endpoints="+m.Client+" "+args)...)
-		return string(must[[]byte](t)(cmd.Output()))
+		cmd := exec.Command(harness.Muster, strings.Fields("ctl --endpoints="+m.Client+" "+args)...)
+		return string(harness.Must[[]byte](t)(cmd.Output()))
 	}
 	for _, args := range []string{
 		"user add root:pw", "user add bob:pw", "user grant-role bob root", "user add sam:pw", "role add shop",
@@ -23,20 +24,20 @@ func TestHistoryNamesWhoDeregistered(t *testing.T) {
 	} {
 		ctl(args)
 	}
-	owner, bob := api("http://root:pw@"+m.Client), api("http://bob:pw@"+m.Client)
+	owner, bob := harness.RegistryAPI("http://root:pw@"+m.Client), harness.RegistryAPI("http://bob:pw@"+m.Client)
 	const registration = `{"endpoints": [{"addr": "127.0.0.1", "port": 80}], "ttl": 600}`
 	for _, id := range []string{"ctl", "http", "key1", "key2"} {
-		owner.register(t, "pay/instances/"+id, registration)
+		owner.Register(t, "pay/instances/"+id, registration)
 	}
 	for i := range 10 {
 		for _, service := range []string{"pay", "cron"} {
 			name := fmt.Sprint(service, "/instances/routine", i)
-			owner.want(t, 204, "DELETE", "/v1/services/"+name+"?lease="+owner.register(t, name, registration).Lease, "")
+			owner.Want(t, 204, "DELETE", "/v1/services/"+name+"?lease="+owner.Register(t, name, registration).Lease, "")
 		}
 	}
 
 	ctl("--user=bob:pw service deregister pay/ctl --reason=private --by=ann")
-	bob.want(t, 204, "DELETE", "/v1/services/pay/instances/http", "")
+	bob.Want(t, 204, "DELETE", "/v1/services/pay/instances/http", "")
 	ctl("--user=bob:pw del --prefix /muster/v1/inst/default/pay/")
 	ctl("--user=bob:pw service forget old")
 
@@ -56,14 +57,14 @@ func TestHistoryNamesWhoDeregistered(t *testing.T) {
 
 func TestAHostsHistoryIncludesChangesOfItsInstances(t *testing.T) {
 	t.Parallel()
-	m := startCluster(t, 1).Members[0]
+	m := harness.StartCluster(t, 1).Members[0]
 	ctl := func(args string) string {
-		cmd := exec.Command(muster, strings.Fields("ctl --endpoints="+m.Client+" "+args)...)
-		return string(must[[]byte](t)(cmd.Output()))
+		cmd := exec.Command(harness.Muster, strings.Fields("ctl --endpoints="+m.Client+" "+args)...)
+		return string(harness.Must[[]byte](t)(cmd.Output()))
 	}
 	for _, node := range []string{"h1", "h2"} {
 		registration := `{"node": "` + node + `", "endpoints": [{"addr": "127.0.0.1", "port": 80}], "ttl": 600}`
-		api("http://"+m.Client).register(t, "pay/instances/on-"+node, registration)
+		harness.RegistryAPI("http://"+m.Client).Register(t, "pay/instances/on-"+node, registration)
 		ctl("service drain pay/on-" + node + " --for=1h")
 		ctl("service resume pay/on-" + node)
 		ctl("service deregister pay/on-" + node)

@@ -1,17 +1,19 @@
-package e2e
+package members
 
 import (
 	"net/http"
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 func TestUploadsThatFillTheBudgetDoNotWaitForEachOther(t *testing.T) {
-	m := newMember(t, "uploads", "--unsafe-no-fsync")
+	m := harness.NewMember(t, "uploads", "--unsafe-no-fsync")
 	m.Start(t)
 	t.Cleanup(http.DefaultClient.CloseIdleConnections)
-	user, value := httpUser{url: m.URL(m.Client)}, strings.Repeat("A", 1_000_000)
+	user, value := harness.HTTPUser{URL: m.URL(m.Client)}, strings.Repeat("A", 1_000_000)
 	for route, body := range map[string]string{
 		"POST /v3/kv/put":         `{"key":"aw==","value":"` + value + `"}`,
 		"POST /v1/queues/q/items": value,
@@ -19,7 +21,7 @@ func TestUploadsThatFillTheBudgetDoNotWaitForEachOther(t *testing.T) {
 		var uploads sync.WaitGroup
 		for range 24 {
 			uploads.Go(func() {
-				if _, err := user.call(t, route, body); err != nil {
+				if _, err := user.Call(t, route, body); err != nil {
 					t.Error(err)
 				}
 			})

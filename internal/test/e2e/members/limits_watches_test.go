@@ -1,4 +1,4 @@
-package e2e
+package members
 
 import (
 	"context"
@@ -10,19 +10,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
 )
-
-func openWatchClient(t *testing.T, endpoint, user, password string) *sdk.Client {
-	t.Helper()
-	c, err := sdk.Open(t.Context(), sdk.Config{Endpoints: []string{endpoint}, Username: user, Password: password, Timeout: waitTimeout})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { c.Close() })
-	return c
-}
 
 // startWatches starts n watches that last until ctx ends. The channel gets each one's first result.
 func startWatches(ctx context.Context, t *testing.T, c *sdk.Client, n int) <-chan error {
@@ -45,17 +36,18 @@ func TestAnOrdinaryUserHasThousandsOfWatchesAndRenewsLeases(t *testing.T) {
 	if err := os.WriteFile(password, []byte("secret"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	m := newMember(t, "watches", "--initial-root-password-file="+password, "--bcrypt-cost=4")
+	m := harness.NewMember(t, "watches", "--initial-root-password-file="+password, "--bcrypt-cost=4")
 	m.Start(t)
-	root := loginHTTP(t, m, "root")
-	root.must(t, "POST /v3/auth/role/add", `{"name":"app"}`)
-	root.must(t, "POST /v3/auth/role/grant", `{"name":"app","perm":{"permType":"READ","key":"L2FwcC9r"}}`) // the key /app/k
-	root.must(t, "POST /v3/auth/user/add", `{"name":"app","password":"secret"}`)
-	root.must(t, "POST /v3/auth/user/grant", `{"user":"app","role":"app"}`)
+	root := harness.LoginHTTP(t, m, "root")
+	root.Must(t, "POST /v3/auth/role/add", `{"name":"app"}`)
+	// the key /app/k
+	root.Must(t, "POST /v3/auth/role/grant", `{"name":"app","perm":{"permType":"READ","key":"L2FwcC9r"}}`)
+	root.Must(t, "POST /v3/auth/user/add", `{"name":"app","password":"secret"}`)
+	root.Must(t, "POST /v3/auth/user/grant", `{"user":"app","role":"app"}`)
 
 	const watches = 5000
-	c := openWatchClient(t, m.Client, "app", "secret")
-	results := startWatches(within(t, waitTimeout), t, c, watches)
+	c := harness.OpenWatchClient(t, m.Client, "app", "secret")
+	results := startWatches(harness.Within(t, harness.WaitTimeout), t, c, watches)
 	for i := range watches {
 		if err := <-results; err != nil {
 			t.Fatalf("after %d watches: %v", i, err)
@@ -72,10 +64,10 @@ func TestAnOrdinaryUserHasThousandsOfWatchesAndRenewsLeases(t *testing.T) {
 
 func TestALastingRefusalOfAWatchIsReportedAndABriefOneIsRetried(t *testing.T) {
 	t.Parallel() // it waits for the SDK to give up
-	m := newMember(t, "refusals", "--max-concurrent-streams=4")
+	m := harness.NewMember(t, "refusals", "--max-concurrent-streams=4")
 	m.Start(t)
-	c := openWatchClient(t, m.Client, "", "")
-	ctx := within(t, 2*waitTimeout)
+	c := harness.OpenWatchClient(t, m.Client, "", "")
+	ctx := harness.Within(t, 2*harness.WaitTimeout)
 	filling, leave := context.WithCancel(ctx)
 	defer leave()
 	admitted := startWatches(filling, t, c, 3)
@@ -100,10 +92,10 @@ func TestALastingRefusalOfAWatchIsReportedAndABriefOneIsRetried(t *testing.T) {
 	}
 
 	const refused = `muster_server_watches_refused_total{limit="streams"}`
-	metrics := httpUser{url: m.URL(m.Client)}
-	before := metrics.metric(t, refused)
+	metrics := harness.HTTPUser{URL: m.URL(m.Client)}
+	before := metrics.Metric(t, refused)
 	brief := startWatches(ctx, t, c, 1)
-	eventually(t, "more watches are refused", func() bool { return metrics.metric(t, refused) > before+5 })
+	harness.Eventually(t, "more watches are refused", func() bool { return metrics.Metric(t, refused) > before+5 })
 	if keys.Err() == nil {
 		t.Error("the cache reports no error while its watch is refused")
 	}
@@ -114,5 +106,5 @@ func TestALastingRefusalOfAWatchIsReportedAndABriefOneIsRetried(t *testing.T) {
 	if _, err := c.Put(ctx, "/app/k", nil); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the cache recovers", func() bool { return keys.Err() == nil })
+	harness.Eventually(t, "the cache recovers", func() bool { return keys.Err() == nil })
 }

@@ -1,4 +1,4 @@
-package e2e
+package members
 
 import (
 	"context"
@@ -13,15 +13,17 @@ import (
 	"github.com/miekg/dns"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 func TestOversizedValueIsRejectedWithoutClosingConnection(t *testing.T) {
-	m := newMember(t, "m1")
+	m := harness.NewMember(t, "m1")
 	m.Start(t)
 	var dials int
 	cl, err := clientv3.New(clientv3.Config{
 		Endpoints: []string{m.Client}, MaxCallSendMsgSize: 64 << 20,
-		DialOptions: withDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+		DialOptions: harness.WithDialer(func(ctx context.Context, addr string) (net.Conn, error) {
 			dials++
 			return new(net.Dialer).DialContext(ctx, "tcp", addr)
 		}),
@@ -30,36 +32,36 @@ func TestOversizedValueIsRejectedWithoutClosingConnection(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cl.Close()
-	put(t, cl, "k", "before")
-	watch := cl.Watch(watchContext(t), "k")
+	harness.Put(t, cl, "k", "before")
+	watch := cl.Watch(harness.WatchContext(t), "k")
 	for _, size := range []int{1536 << 10, 2 << 20, 10 << 20} {
-		_, err := cl.Put(within(t, waitTimeout), "k", strings.Repeat("x", size))
+		_, err := cl.Put(harness.Within(t, harness.WaitTimeout), "k", strings.Repeat("x", size))
 		if err == nil || !strings.Contains(err.Error(), "too large") && !strings.Contains(err.Error(), "larger than max") {
 			t.Errorf("a value of %d bytes: %v", size, err)
 		}
 		if size == 1536<<10 {
-			requireError(t, "a value of 1.5 MiB", err, rpctypes.ErrRequestTooLarge)
+			harness.RequireError(t, "a value of 1.5 MiB", err, rpctypes.ErrRequestTooLarge)
 		}
 	}
-	put(t, cl, "k", strings.Repeat("y", 1<<20))
-	put(t, cl, "k", "after")
-	requireEvents(t, watch, "", "+k="+strings.Repeat("y", 1<<20), "+k=after")
+	harness.Put(t, cl, "k", strings.Repeat("y", 1<<20))
+	harness.Put(t, cl, "k", "after")
+	harness.RequireEvents(t, watch, "", "+k="+strings.Repeat("y", 1<<20), "+k=after")
 	if dials != 1 {
 		t.Errorf("the client has dialled %d times: the connection was broken", dials)
 	}
 }
 
 func TestGarbageOnEveryPortIsHarmless(t *testing.T) {
-	c := startCluster(t, 3)
+	c := harness.StartCluster(t, 3)
 	m := c.Members[0]
-	cl := connect(t, m.Client)
-	put(t, cl, "k", "v")
-	watch := cl.Watch(watchContext(t), "k", clientv3.WithCreatedNotify())
+	cl := harness.Connect(t, m.Client)
+	harness.Put(t, cl, "k", "v")
+	watch := cl.Watch(harness.WatchContext(t), "k", clientv3.WithCreatedNotify())
 	<-watch
 	for _, m := range c.Members {
-		awaitAnswer(t, m.DNS, webName, 0) // wait for the DNS index to load
+		harness.AwaitAnswer(t, m.DNS, harness.WebName, 0) // wait for the DNS index to load
 	}
-	term := statusOf(t, cl, m).RaftTerm
+	term := harness.StatusOf(t, cl, m).RaftTerm
 
 	rng := rand.NewChaCha8([32]byte{1}) // the same garbage each time
 	noise := func(n int) []byte {
@@ -104,8 +106,8 @@ func TestGarbageOnEveryPortIsHarmless(t *testing.T) {
 	}
 
 	for _, m := range c.Members {
-		one := connect(t, m.Client)
-		put(t, one, "k", m.Name)
+		one := harness.Connect(t, m.Client)
+		harness.Put(t, one, "k", m.Name)
 		resp, err := http.Get("http://" + m.Client + "/health")
 		if err != nil {
 			t.Fatal(err)
@@ -116,7 +118,7 @@ func TestGarbageOnEveryPortIsHarmless(t *testing.T) {
 		}
 		q := new(dns.Msg).SetQuestion("muster.internal.", dns.TypeSOA)
 		for _, network := range []string{"udp", "tcp"} {
-			r, _, err := (&dns.Client{Net: network, Timeout: waitTimeout}).Exchange(q, m.DNS)
+			r, _, err := (&dns.Client{Net: network, Timeout: harness.WaitTimeout}).Exchange(q, m.DNS)
 			if err != nil || len(r.Answer) != 1 {
 				t.Errorf("%s over %s: %v, %v", m.Name, network, r, err)
 			}
@@ -127,22 +129,17 @@ func TestGarbageOnEveryPortIsHarmless(t *testing.T) {
 		default:
 		}
 	}
-	requireEvents(t, watch, "", "+k=m1", "+k=m2", "+k=m3")
-	if st := statusOf(t, cl, m); st.RaftTerm != term || len(st.Errors) > 0 {
+	harness.RequireEvents(t, watch, "", "+k=m1", "+k=m2", "+k=m3")
+	if st := harness.StatusOf(t, cl, m); st.RaftTerm != term || len(st.Errors) > 0 {
 		t.Errorf("the term went from %d to %d, errors %v", term, st.RaftTerm, st.Errors)
 	}
 	for _, m := range c.Members {
 		if i := strings.Index(m.Log(), `"level":"error"`); i >= 0 {
-			t.Errorf("%s logged malformed input as an error: %s", m.Name, firstLine(m.Log()[i:]))
+			t.Errorf("%s logged malformed input as an error: %s", m.Name, harness.FirstLine(m.Log()[i:]))
 		}
 		if n := strings.Count(m.Log(), "\n"); n > 400 {
 			t.Errorf("%s logged %d lines: garbage must not fill the disk", m.Name, n)
 		}
 	}
 	t.Logf("%d connections of garbage, 1400 datagrams", 3*len(payloads))
-}
-
-func firstLine(s string) string {
-	line, _, _ := strings.Cut(s, "\n")
-	return line
 }

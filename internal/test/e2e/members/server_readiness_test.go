@@ -1,4 +1,4 @@
-package e2e
+package members
 
 import (
 	"io"
@@ -8,6 +8,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // probe sends an HTTP request to a member, with a timeout typical of a supervisor.
@@ -50,26 +52,30 @@ func requireAnswers(t *testing.T, addr, reason string) {
 
 func TestUnreadyMemberReportsReason(t *testing.T) {
 	t.Parallel()
-	metrics := freePort(t)
-	first, second := newMember(t, "m1"), newMember(t, "m2")
+	metrics := harness.FreePort(t)
+	first, second := harness.NewMember(t, "m1"), harness.NewMember(t, "m2")
 	list := "--join=http://" + first.Peer + ",http://" + second.Peer
 	first.Args, second.Args = []string{list, "--listen-metrics-urls=http://" + metrics}, []string{list}
 	first.Launch(t)
-	eventually(t, "it looks for its cluster", func() bool { return strings.Contains(first.Log(), "looking for the cluster") })
+	harness.Eventually(t, "it looks for its cluster", func() bool {
+		return strings.Contains(first.Log(), "looking for the cluster")
+	})
 	requireAnswers(t, first.Client, "looking for the cluster")
 	if code, text := probe(t, metrics, "/health"); code != http.StatusServiceUnavailable || !strings.Contains(text, second.Peer) {
 		t.Errorf("on the port for metrics: %d %q", code, text)
 	}
 	for _, args := range [][]string{{"endpoint", "health"}, {"endpoint", "status"}, {"member", "list"}, {"doctor"}} {
-		r := runProgram(t, nil, "", muster, append([]string{"ctl", "--command-timeout=1s", "--endpoints=" + first.Client}, args...)...)
-		if r.code == 0 || !strings.Contains(r.stdout+r.stderr, "is starting") || !strings.Contains(r.stdout+r.stderr, second.Peer) {
-			t.Errorf("ctl %v: exit code %d, %s%s", args, r.code, r.stdout, r.stderr)
+		r := harness.RunProgram(t, nil, "", harness.Muster,
+			append([]string{"ctl", "--command-timeout=1s", "--endpoints=" + first.Client}, args...)...)
+		if r.Code == 0 || !strings.Contains(r.Stdout+r.Stderr, "is starting") ||
+			!strings.Contains(r.Stdout+r.Stderr, second.Peer) {
+			t.Errorf("ctl %v: exit code %d, %s%s", args, r.Code, r.Stdout, r.Stderr)
 		}
 	}
-	cl := connect(t, first.Client)
+	cl := harness.Connect(t, first.Client)
 	put := make(chan error, 1)
 	go func() {
-		_, err := cl.Put(within(t, waitTimeout), "k", "v")
+		_, err := cl.Put(harness.Within(t, harness.WaitTimeout), "k", "v")
 		put <- err
 	}()
 	second.Start(t) // the waiting client must be served without reconnecting
@@ -82,18 +88,21 @@ func TestUnreadyMemberReportsReason(t *testing.T) {
 	second.Kill()
 	first.Kill()
 	first.Launch(t)
-	eventually(t, "it has its data", func() bool { return strings.Contains(first.Log(), "serving client traffic") })
+	harness.Eventually(t, "it has its data", func() bool {
+		return strings.Contains(first.Log(), "serving client traffic")
+	})
 	requireAnswers(t, first.Client, "no leader")
 }
 
 func TestALearnerIsReadyAtOnce(t *testing.T) {
 	t.Parallel()
-	first := newMember(t, "m1")
+	first := harness.NewMember(t, "m1")
 	first.Start(t)
-	cl := connect(t, first.Client)
-	learner := newMember(t, "m2")
+	cl := harness.Connect(t, first.Client)
+	learner := harness.NewMember(t, "m2")
 	learner.Args = []string{"--initial-cluster=m1=http://" + first.Peer + ",m2=http://" + learner.Peer, "--initial-cluster-state=existing"}
-	if _, err := cl.MemberAddAsLearner(within(t, waitTimeout), []string{"http://" + learner.Peer}); err != nil {
+	_, err := cl.MemberAddAsLearner(harness.Within(t, harness.WaitTimeout), []string{"http://" + learner.Peer})
+	if err != nil {
 		t.Fatal(err)
 	}
 	start := time.Now()
@@ -101,7 +110,8 @@ func TestALearnerIsReadyAtOnce(t *testing.T) {
 	if took := time.Since(start); took > 8*time.Second {
 		t.Errorf("it took %v", took)
 	}
-	if _, err := connect(t, learner.Client).Get(within(t, waitTimeout), "k", clientv3.WithSerializable()); err != nil {
+	if _, err := harness.Connect(t, learner.Client).Get(harness.Within(t, harness.WaitTimeout), "k",
+		clientv3.WithSerializable()); err != nil {
 		t.Error(err)
 	}
 }

@@ -1,4 +1,4 @@
-package e2e
+package members
 
 import (
 	"os"
@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/paste"
 	"github.com/musterhq/muster/internal/testutil/prereq"
@@ -113,7 +114,7 @@ func TestAdviceMendsACopiedOrMovedMember(t *testing.T) {
 // awaitNextSteps returns the output of a member that has created a cluster.
 func awaitNextSteps(t *testing.T, h *cluster.Host) string {
 	t.Helper()
-	cluster.Eventually(t, waitTimeout, waitTimeout/1000, "the next steps", func() bool {
+	cluster.Eventually(t, harness.WaitTimeout, harness.WaitTimeout/1000, "the next steps", func() bool {
 		return strings.Contains(h.Log(), "Add a host")
 	})
 	return h.Log()
@@ -121,8 +122,8 @@ func awaitNextSteps(t *testing.T, h *cluster.Host) string {
 
 func TestACopyOfASingleMemberWarnsOfTheOriginal(t *testing.T) {
 	t.Parallel()
-	original, twin := startCluster(t, 1).Members[0], cluster.NewServer(t, muster, "127.0.0.1", "m0")
-	put(t, connect(t, original.Client), "k", "v")
+	original, twin := harness.StartCluster(t, 1).Members[0], cluster.NewServer(t, harness.Muster, "127.0.0.1", "m0")
+	harness.Put(t, harness.Connect(t, original.Client), "k", "v")
 	original.Stop(t)
 	if err := os.CopyFS(twin.Dir, os.DirFS(original.Dir)); err != nil {
 		t.Fatal(err)
@@ -130,14 +131,14 @@ func TestACopyOfASingleMemberWarnsOfTheOriginal(t *testing.T) {
 	original.Start(t)
 
 	twin.Start(t)
-	twin.Await(t, waitTimeout, "separate clusters")
+	twin.Await(t, harness.WaitTimeout, "separate clusters")
 }
 
 func TestAdviceReturnsRootsFilesToTheMembersUser(t *testing.T) {
 	t.Parallel()
 	prereq.Root(t) // to run as another user
 	prereq.Programs(t, "setpriv")
-	sh := paste.NewShell(t, muster)
+	sh := paste.NewShell(t, harness.Muster)
 	sh.Run(t, `chmod 755 . ..; cp "$(command -v muster)" .; install -d -o 65534 'the data'; mkdir -m 755 other`)
 	const asUser = "setpriv --reuid 65534 --regid 65534 --clear-groups "
 	client := cluster.FreeAddr(t)
@@ -145,9 +146,9 @@ func TestAdviceReturnsRootsFilesToTheMembersUser(t *testing.T) {
 		" --listen-peer-urls http://" + cluster.FreeAddr(t) + " --data-dir "
 	serve := func(prefix, ctl string) (log, out string) {
 		d := sh.Start(t, prefix+server+"'the data'")
-		d.Await(t, waitTimeout, cluster.ReadyLine)
+		d.Await(t, harness.WaitTimeout, cluster.ReadyLine)
 		out = sh.Run(t, "muster ctl --endpoints "+client+" "+ctl)
-		d.Terminate(t, waitTimeout)
+		d.Terminate(t, harness.WaitTimeout)
 		return d.Log(), out
 	}
 

@@ -1,10 +1,11 @@
-package e2e
+package members
 
 import (
 	"os"
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/paste"
 )
@@ -26,7 +27,7 @@ func TestAdviceLeadsBackToARestoredDirectory(t *testing.T) {
 		}
 
 		advice := refusedStart(t, m, "muster server --init 10.0.0.1")
-		wantText(t, advice, "--data-dir "+m.Path("home/m1.muster"), "belongs to an existing cluster")
+		harness.WantText(t, advice, "--data-dir "+m.Path("home/m1.muster"), "belongs to an existing cluster")
 
 		serveWith(m, start+" --init 10.0.0.1")
 		requireGreeting(t, m, "")
@@ -48,23 +49,23 @@ func TestAMemberTakesItsProfileBackFromACopy(t *testing.T) {
 		serveWith(m, "muster server --init 10.0.0.1")
 		m.Await(endpoints + " | grep 10.0.0.1")
 		m.Run("muster ctl put greeting again")
-		wantText(t, m.Run("muster ctl --endpoints 10.0.0.1:2379 get greeting"), "again")
+		harness.WantText(t, m.Run("muster ctl --endpoints 10.0.0.1:2379 get greeting"), "again")
 	})
 }
 
 func TestDoctorTellsACopyOfAMemberFromItsSecondAddress(t *testing.T) {
 	t.Parallel()
-	original, twin := startCluster(t, 1).Members[0], cluster.NewServer(t, muster, "127.0.0.1", "m0")
+	original, twin := harness.StartCluster(t, 1).Members[0], cluster.NewServer(t, harness.Muster, "127.0.0.1", "m0")
 	original.Stop(t)
 	if err := os.CopyFS(twin.Dir, os.DirFS(original.Dir)); err != nil {
 		t.Fatal(err)
 	}
 	original.Start(t)
 	twin.Start(t)
-	put(t, connect(t, original.Client), "k", "v")
-	put(t, connect(t, twin.Client), "k", "v")
+	harness.Put(t, harness.Connect(t, original.Client), "k", "v")
+	harness.Put(t, harness.Connect(t, twin.Client), "k", "v")
 
-	sh := paste.NewShell(t, muster)
+	sh := paste.NewShell(t, harness.Muster)
 	doctor := "muster ctl doctor 2>&1 --endpoints " + original.Client + ","
 	out, err := sh.Try(t, doctor+twin.Client)
 	if err == nil || !strings.Contains(out, "two processes answer") || !strings.Contains(out, "two clusters") {
@@ -78,7 +79,7 @@ func TestDoctorTellsACopyOfAMemberFromItsSecondAddress(t *testing.T) {
 
 func TestFullWidthPunctuationInServiceNamesIsPointedOut(t *testing.T) {
 	t.Parallel()
-	sh, endpoint := paste.NewShell(t, muster), " --endpoints "+startCluster(t, 1).Members[0].Client
+	sh, endpoint := paste.NewShell(t, harness.Muster), " --endpoints "+harness.StartCluster(t, 1).Members[0].Client
 	for command, want := range map[string]string{
 		"muster ctl role add r --for app --services web，db" + endpoint: `did you mean "web,db"`,
 		"muster ctl role add s --for app --services web,db" + endpoint: "",
@@ -92,5 +93,5 @@ func TestFullWidthPunctuationInServiceNamesIsPointedOut(t *testing.T) {
 	}
 
 	agent := sh.Start(t, "muster agent --service web：8080 --dns-listen= --data-dir agent"+endpoint)
-	agent.Await(t, waitTimeout, `did you mean \"web:8080\"`)
+	agent.Await(t, harness.WaitTimeout, `did you mean \"web:8080\"`)
 }

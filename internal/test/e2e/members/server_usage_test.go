@@ -1,58 +1,14 @@
-package e2e
+package members
 
 import (
-	"encoding/json"
 	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
-
-// requireRefusal checks that a program exited with code and printed one error line on stderr that
-// contains all of wants. Earlier log lines are ignored unless they are errors.
-func requireRefusal(t *testing.T, r result, code int, wants ...string) {
-	t.Helper()
-	requireNoTrace(t, "muster", r.stdout+r.stderr)
-	if r.code != code {
-		t.Errorf("exit code %d, want %d", r.code, code)
-	}
-	var plain []string
-	for _, line := range strings.Split(strings.TrimSpace(r.stderr), "\n") {
-		var entry struct{ Level, Msg string }
-		switch {
-		case strings.HasPrefix(line, "time="): // a log line of the sidecar
-		case json.Unmarshal([]byte(line), &entry) != nil:
-			plain = append(plain, line)
-		case entry.Level == "error" && entry.Msg != "member stops":
-			t.Errorf("logged an additional error: %s", line)
-		}
-	}
-	if len(plain) != 1 || !strings.HasPrefix(plain[0], "muster: ") {
-		t.Errorf("stderr has %d lines beside the log, want one that begins with \"muster: \":\n%s", len(plain), tail(r.stderr))
-		return
-	}
-	for _, want := range wants {
-		if !strings.Contains(plain[0], want) {
-			t.Errorf("%q does not contain %q", plain[0], want)
-		}
-	}
-}
-
-// requireStartFails runs a member and checks that it refuses to start.
-func requireStartFails(t *testing.T, m *Member, code int, wants ...string) {
-	t.Helper()
-	requireRefusal(t, runProgram(t, nil, "", muster, m.CommandArgs()...), code, wants...)
-}
-
-func writeFile(t *testing.T, name, content string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), name)
-	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return path
-}
 
 func TestServerUsageErrorsSuggestRemedy(t *testing.T) {
 	tests := []struct {
@@ -72,16 +28,32 @@ func TestServerUsageErrorsSuggestRemedy(t *testing.T) {
 		{"clients and peers on one port", []string{"--listen-client-urls=http://127.0.0.1:1", "--listen-peer-urls=http://127.0.0.1:1", "--initial-advertise-peer-urls=http://127.0.0.1:1"}, []string{"--listen-peer-urls", "separate ports"}},
 		{"election sooner than heartbeats", []string{"--election-timeout=100"}, []string{"--election-timeout", "--heartbeat-interval"}},
 		{"a file that isn't there", []string{"--config-file=/nonexistent.yaml"}, []string{"--config-file", "no such file"}},
-		{"a file that is no YAML", []string{"--config-file=" + writeFile(t, "c.yaml", "name: [\n")}, []string{"--config-file", "c.yaml"}},
-		{"a file that is a list", []string{"--config-file=" + writeFile(t, "c.yaml", "- name\n")}, []string{"--config-file", "c.yaml"}},
-		{"unknown field in the file", []string{"--config-file=" + writeFile(t, "c.yaml", "name: x\nnames: y\n")}, []string{"--config-file", `"names"`, "remove it"}},
-		{"wrong value in the file", []string{"--config-file=" + writeFile(t, "c.yaml", "max-txn-ops: many\n")}, []string{"--config-file", `"max-txn-ops"`}},
+		{
+			"a file that is no YAML",
+			[]string{"--config-file=" + harness.WriteFile(t, "c.yaml", "name: [\n")},
+			[]string{"--config-file", "c.yaml"},
+		},
+		{
+			"a file that is a list",
+			[]string{"--config-file=" + harness.WriteFile(t, "c.yaml", "- name\n")},
+			[]string{"--config-file", "c.yaml"},
+		},
+		{
+			"unknown field in the file",
+			[]string{"--config-file=" + harness.WriteFile(t, "c.yaml", "name: x\nnames: y\n")},
+			[]string{"--config-file", `"names"`, "remove it"},
+		},
+		{
+			"wrong value in the file",
+			[]string{"--config-file=" + harness.WriteFile(t, "c.yaml", "max-txn-ops: many\n")},
+			[]string{"--config-file", `"max-txn-ops"`},
+		},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			m := newMember(t, "m1")
+			m := harness.NewMember(t, "m1")
 			m.Args = test.args
-			requireStartFails(t, m, 2, test.wants...)
+			harness.RequireStartFails(t, m, 2, test.wants...)
 			if _, err := os.Stat(m.Dir); err == nil {
 				t.Error("a data directory was made")
 			}
@@ -101,8 +73,18 @@ func TestOtherCommandsReportUsageErrors(t *testing.T) {
 		{"dns with a bad address", []string{"dns", "--listen=nowhere", "--endpoints=127.0.0.1:1"}, []string{"nowhere"}},
 		{"registrar without a file", []string{"registrar"}, []string{"--config"}},
 		{"registrar with a missing file", []string{"registrar", "--config=/nonexistent.yaml"}, []string{"/nonexistent.yaml", "no such file"}},
-		{"registrar file that is no YAML", []string{"registrar", "--config=" + writeFile(t, "r.yaml", "services: [\n")}, []string{"r.yaml"}},
-		{"registrar file with an unknown field", []string{"registrar", "--config=" + writeFile(t, "r.yaml", "services:\n  - name: web\n    prot: 80\n")}, []string{"r.yaml", "prot"}},
+		{
+			"registrar file that is no YAML",
+			[]string{"registrar", "--config=" + harness.WriteFile(t, "r.yaml", "services: [\n")},
+			[]string{"r.yaml"},
+		},
+		{
+			"registrar file with an unknown field",
+			[]string{
+				"registrar", "--config=" + harness.WriteFile(t, "r.yaml", "services:\n  - name: web\n    prot: 80\n"),
+			},
+			[]string{"r.yaml", "prot"},
+		},
 		{"port name not LDH", []string{"registrar", "run", "--name=web", "--port=my_port=80", "--endpoints=unix://" + t.TempDir() + "/none"}, []string{"my_port"}},
 		{"service name too long", []string{"registrar", "run", "--name=" + strings.Repeat("x", 64), "--port=80"}, []string{"63"}},
 		{"service name reserved", []string{"registrar", "run", "--name=svc", "--port=80"}, []string{"svc"}},
@@ -113,11 +95,11 @@ func TestOtherCommandsReportUsageErrors(t *testing.T) {
 		{"a command that doesn't exist", []string{"registrar", "run", "--name=web", "--port=80", "--endpoints=127.0.0.1:1", "--", "/nonexistent"}, []string{"/nonexistent"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			r := runProgram(t, nil, "", muster, test.args...)
-			if r.code == 0 {
+			r := harness.RunProgram(t, nil, "", harness.Muster, test.args...)
+			if r.Code == 0 {
 				t.Error("exit code 0")
 			}
-			requireRefusal(t, r, r.code, test.wants...)
+			harness.RequireRefusal(t, r, r.Code, test.wants...)
 		})
 	}
 }
@@ -125,14 +107,14 @@ func TestOtherCommandsReportUsageErrors(t *testing.T) {
 func TestPortInUseStopsMemberBeforeAnyWrite(t *testing.T) {
 	for _, flag := range []string{"--listen-client-urls", "--listen-peer-urls", "--dns-listen"} {
 		t.Run(flag, func(t *testing.T) {
-			m := newMember(t, "m1")
+			m := harness.NewMember(t, "m1")
 			addr := map[string]string{"--listen-client-urls": m.Client, "--listen-peer-urls": m.Peer, "--dns-listen": m.DNS}[flag]
 			taken, err := net.Listen("tcp", addr)
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer taken.Close()
-			requireStartFails(t, m, 1, flag, addr, "address already in use", "stop")
+			harness.RequireStartFails(t, m, 1, flag, addr, "address already in use", "stop")
 			if _, err := os.Stat(m.Dir); err == nil && flag != "--dns-listen" {
 				t.Error("a data directory was made")
 			}
@@ -144,53 +126,54 @@ func TestPortInUseStopsMemberBeforeAnyWrite(t *testing.T) {
 
 func TestForeignDataDirectoryIsNotModified(t *testing.T) {
 	t.Run("of another cluster", func(t *testing.T) {
-		m := newMember(t, "m1")
+		m := harness.NewMember(t, "m1")
 		m.Start(t)
-		put(t, connect(t, m.Client), "k", "v")
+		harness.Put(t, harness.Connect(t, m.Client), "k", "v")
 		m.Stop(t)
-		other := newMember(t, "other", "--initial-cluster-token=other")
+		other := harness.NewMember(t, "other", "--initial-cluster-token=other")
 		// Configure a two-member cluster, because the only member of a cluster is allowed to change
 		// its name and address.
-		other.Args = append(other.Args, "--initial-cluster=other=http://"+other.Peer+",second=http://"+freePort(t))
+		other.Args = append(other.Args,
+			"--initial-cluster=other=http://"+other.Peer+",second=http://"+harness.FreePort(t))
 		other.Dir = m.Dir
-		requireStartFails(t, other, 1, "belongs to another cluster", m.Dir, "--data-dir")
+		harness.RequireStartFails(t, other, 1, "belongs to another cluster", m.Dir, "--data-dir")
 		m.Start(t)
-		if kv := get(t, connect(t, m.Client), "k").Kvs; len(kv) != 1 {
+		if kv := harness.Get(t, harness.Connect(t, m.Client), "k").Kvs; len(kv) != 1 {
 			t.Errorf("the directory's original contents: %v", kv)
 		}
 	})
 	t.Run("in use", func(t *testing.T) {
-		m := newMember(t, "m1")
+		m := harness.NewMember(t, "m1")
 		m.Start(t)
-		other := newMember(t, "m1")
+		other := harness.NewMember(t, "m1")
 		other.Dir = m.Dir
-		requireStartFails(t, other, 1, "in use by another process", m.Dir)
-		put(t, connect(t, m.Client), "k", "v")
+		harness.RequireStartFails(t, other, 1, "in use by another process", m.Dir)
+		harness.Put(t, harness.Connect(t, m.Client), "k", "v")
 	})
 	t.Run("etcd's", func(t *testing.T) {
-		m := newMember(t, "m1")
+		m := harness.NewMember(t, "m1")
 		if err := os.MkdirAll(filepath.Join(m.Dir, "member", "wal"), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		requireStartFails(t, m, 1, "etcd", m.Dir, "muster import")
+		harness.RequireStartFails(t, m, 1, "etcd", m.Dir, "muster import")
 		entries, err := os.ReadDir(m.Dir)
 		if err != nil || len(entries) != 1 {
 			t.Errorf("the directory holds %v now, %v; want member alone", entries, err)
 		}
 	})
 	t.Run("a file", func(t *testing.T) {
-		m := newMember(t, "m1")
+		m := harness.NewMember(t, "m1")
 		if err := os.WriteFile(m.Dir, []byte("x"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		requireStartFails(t, m, 1, "data directory", m.Dir)
+		harness.RequireStartFails(t, m, 1, "data directory", m.Dir)
 	})
 	t.Run("inside a file", func(t *testing.T) {
-		m := newMember(t, "m1")
+		m := harness.NewMember(t, "m1")
 		if err := os.WriteFile(m.Dir, []byte("x"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		m.Dir = filepath.Join(m.Dir, "data")
-		requireStartFails(t, m, 1, "data directory", m.Dir)
+		harness.RequireStartFails(t, m, 1, "data directory", m.Dir)
 	})
 }

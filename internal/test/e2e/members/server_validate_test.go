@@ -1,10 +1,12 @@
-package e2e
+package members
 
 import (
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 func TestValidateFindsWhatWouldStopAStartAndChangesNothing(t *testing.T) {
@@ -49,8 +51,10 @@ func TestValidateFindsWhatWouldStopAStartAndChangesNothing(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		r := runProgram(t, []string{"MUSTER_DATA_DIR=" + dir + "/data"}, "", muster, c.command, "validate", dir+"/settings")
-		if valid := r.code == 0 && strings.Contains(r.stdout, "are valid"); valid != (c.want == "") || !valid && (r.code != 1 || !strings.Contains(r.stderr, c.want)) {
+		r := harness.RunProgram(t, []string{"MUSTER_DATA_DIR=" + dir + "/data"}, "", harness.Muster,
+			c.command, "validate", dir+"/settings")
+		valid := r.Code == 0 && strings.Contains(r.Stdout, "are valid")
+		if valid != (c.want == "") || !valid && (r.Code != 1 || !strings.Contains(r.Stderr, c.want)) {
 			t.Errorf("%s with %q: got %+v, want %q", c.command, c.settings, r, c.want)
 		}
 		if entries, _ := os.ReadDir(dir); len(entries) != 3 {

@@ -1,27 +1,29 @@
-package e2e
+package members
 
 import (
 	"fmt"
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 func TestALeaderWithoutAFlagLeavesTheClustersSettingsAsTheyAre(t *testing.T) {
 	const quota, ops = 200_000, 150
-	c := newCluster(t, 2, "--unsafe-no-fsync")
+	c := harness.NewCluster(t, 2, "--unsafe-no-fsync")
 	told, untold := c.Members[0], c.Members[1]
 	told.Args = append(told.Args, fmt.Sprint("--quota-backend-bytes=", quota), fmt.Sprint("--max-txn-ops=", ops), "--max-request-bytes=3000000")
 	for _, m := range c.Members {
 		m.Launch(t)
 	}
-	clients := map[*Member]*clientv3.Client{}
+	clients := map[*harness.Member]*clientv3.Client{}
 	for _, m := range c.Members {
 		m.AwaitReady(t)
-		clients[m] = connect(t, m.Client)
+		clients[m] = harness.Connect(t, m.Client)
 	}
-	quotaOf := func(m *Member) int64 {
-		st, err := memberStatus(t, clients[m], m)
+	quotaOf := func(m *harness.Member) int64 {
+		st, err := harness.MemberStatus(t, clients[m], m)
 		if err != nil {
 			return -1
 		}
@@ -29,7 +31,9 @@ func TestALeaderWithoutAFlagLeavesTheClustersSettingsAsTheyAre(t *testing.T) {
 	}
 
 	c.MakeLeader(t, clients[told], told)
-	eventually(t, "both have the leader's quota", func() bool { return quotaOf(told) == quota && quotaOf(untold) == quota })
+	harness.Eventually(t, "both have the leader's quota", func() bool {
+		return quotaOf(told) == quota && quotaOf(untold) == quota
+	})
 	c.MakeLeader(t, clients[untold], untold)
 	// After each write, the leader proposes an entry that makes the members compare hashes. If the
 	// leader is going to propose its settings, it has done so by then. The test writes twice,
@@ -37,13 +41,13 @@ func TestALeaderWithoutAFlagLeavesTheClustersSettingsAsTheyAre(t *testing.T) {
 	// index.
 	written := func(key string) uint64 {
 		t.Helper()
-		put, err := clients[untold].Put(within(t, waitTimeout), key, "v")
+		put, err := clients[untold].Put(harness.Within(t, harness.WaitTimeout), key, "v")
 		if err != nil {
 			t.Fatal(err)
 		}
 		var at uint64
-		eventually(t, "the write is counted", func() bool {
-			st, err := memberStatus(t, clients[untold], untold)
+		harness.Eventually(t, "the write is counted", func() bool {
+			st, err := harness.MemberStatus(t, clients[untold], untold)
 			if err == nil && st.Header.Revision >= put.Header.Revision {
 				at = st.RaftAppliedIndex
 			}
@@ -53,8 +57,8 @@ func TestALeaderWithoutAFlagLeavesTheClustersSettingsAsTheyAre(t *testing.T) {
 	}
 	at := written("k")
 	written("l")
-	eventually(t, "the new leader has hashes compared", func() bool {
-		st, err := memberStatus(t, clients[untold], untold)
+	harness.Eventually(t, "the new leader has hashes compared", func() bool {
+		st, err := harness.MemberStatus(t, clients[untold], untold)
 		return err == nil && (st.RaftAppliedIndex > at+1 || st.DbSizeQuota != quota)
 	})
 	for _, m := range c.Members {
@@ -65,10 +69,12 @@ func TestALeaderWithoutAFlagLeavesTheClustersSettingsAsTheyAre(t *testing.T) {
 		for i := range ops {
 			many = append(many, clientv3.OpPut(fmt.Sprint("k", i), "v"))
 		}
-		if _, err := clients[m].Txn(within(t, waitTimeout)).Then(many...).Commit(); err != nil {
+		if _, err := clients[m].Txn(harness.Within(t, harness.WaitTimeout)).Then(many...).Commit(); err != nil {
 			t.Errorf("%s: a txn of %d operations: %v", m.Name, ops, err)
 		}
-		if _, err := clients[m].Txn(within(t, waitTimeout)).Then(append(many, clientv3.OpGet("k"))...).Commit(); err == nil {
+		_, err := clients[m].Txn(harness.Within(t, harness.WaitTimeout)).Then(append(many,
+			clientv3.OpGet("k"))...).Commit()
+		if err == nil {
 			t.Errorf("%s accepted a txn of %d operations", m.Name, ops+1)
 		}
 	}

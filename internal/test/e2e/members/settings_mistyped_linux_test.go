@@ -1,13 +1,12 @@
-package e2e
+package members
 
 import (
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/paste"
-	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 // refuses runs a command that must fail with a text in its error.
@@ -20,9 +19,9 @@ func refuses(t *testing.T, sh *paste.Shell, command, want string) {
 
 func TestAMemberWithAMistypedDataDirFindsItsDataAfterTheRemedy(t *testing.T) {
 	t.Parallel()
-	sh, addr := paste.NewShell(t, muster), freePort(t)
+	sh, addr := paste.NewShell(t, harness.Muster), harness.FreePort(t)
 	server := "muster server --config-file m.yaml --dns-listen= --listen-client-urls http://" + addr +
-		" --listen-peer-urls http://" + freePort(t)
+		" --listen-peer-urls http://" + harness.FreePort(t)
 	// serve starts the member, runs a command of ctl, and stops the member.
 	serve := func(settings, command string) string {
 		return sh.Run(t, settings+" "+server+" >/dev/null 2>&1 & muster ctl --command-timeout 60s --endpoints "+addr+
@@ -50,7 +49,7 @@ func TestAMemberWithAMistypedDataDirFindsItsDataAfterTheRemedy(t *testing.T) {
 
 func TestEveryProgramRefusesMistypedSettings(t *testing.T) {
 	t.Parallel()
-	sh, addr := paste.NewShell(t, muster), startCluster(t, 1).Members[0].Client
+	sh, addr := paste.NewShell(t, harness.Muster), harness.StartCluster(t, 1).Members[0].Client
 	const run = " timeout 20 muster "
 	apply := func(roles string) string {
 		return "printf 'version: 1\\nroles: {r: " + roles + "}\\nend: true' |" + run + "ctl apply - --endpoints " + addr
@@ -97,12 +96,12 @@ func TestEveryProgramRefusesMistypedSettings(t *testing.T) {
 	sh.Run(t, "mkdir 'd # disk' && muster agent validate --data-dir 'd # disk'")
 	sh.Run(t, "ETCDCTL_ENDPOINTS="+addr+" muster ctl get k")
 	sh.Run(t, "MUSTER_KEYS=http://"+addr+" MUSTER_ENDPOINT=x muster agent validate --endpoints "+addr)
-	sh.Run(t, "ln -s "+muster+" etcdctl; ETCDCTL_DIALTIMEOUT=1s ./etcdctl get k --endpoints "+addr)
+	sh.Run(t, "ln -s "+harness.Muster+" etcdctl; ETCDCTL_DIALTIMEOUT=1s ./etcdctl get k --endpoints "+addr)
 }
 
 func TestArgumentsAreNotDroppedOrReinterpreted(t *testing.T) {
 	t.Parallel()
-	sh, addr := paste.NewShell(t, muster), startCluster(t, 1).Members[0].Client
+	sh, addr := paste.NewShell(t, harness.Muster), harness.StartCluster(t, 1).Members[0].Client
 	run := "ETCDCTL_ENDPOINTS=" + addr + " timeout 20 "
 	for command, want := range map[string]string{
 		"ctl queue put q </dev/null":                "standard input is empty",
@@ -119,34 +118,11 @@ func TestArgumentsAreNotDroppedOrReinterpreted(t *testing.T) {
 	}
 
 	const show = "muster ctl get e/ --prefix --print-value-only"
-	if got := sh.Run(t, run+"muster ctl elect e -- "+show); !strings.Contains(got, must[string](t)(os.Hostname())) {
+	got := sh.Run(t, run+"muster ctl elect e -- "+show)
+	if !strings.Contains(got, harness.Must[string](t)(os.Hostname())) {
 		t.Errorf("the command printed %q; want the host's name", got)
 	}
-	sh.Run(t, "ln -s "+muster+" etcdctl")
-	sh.Start(t, "./etcdctl --endpoints "+addr+" elect f -- my-value").Await(t, waitTimeout, "my-value")
-	sh.Start(t, "muster ctl --endpoints "+addr+" elect g -- -my-value").Await(t, waitTimeout, "-my-value")
-}
-
-func TestNodeThrowsOnUnknownOptions(t *testing.T) {
-	t.Parallel()
-	prereq.Programs(t, "node")
-	script := `import assert from 'node:assert'
-import { Client } from '` + must[string](t)(filepath.Abs("../../../sdk/node/muster.mjs")) + `'
-const c = new Client(), job = () => {}
-for (const options of [{ dedup_id: 'a' }, 30]) {
-  for (const call of [
-    () => new Client(options), () => c.request('GET', '/health', options), () => c.watch('k', options).next(),
-    () => c.config('k', job, options), () => c.lock('l', job, options), () => c.put('q', 'v', options),
-    () => c.work('q', job, options), () => c.publish('t', 'v', options), () => c.subscribe('t', job, options),
-  ]) await assert.rejects(async () => call(), /TypeError: (unknown option dedup_id|the options must be)/, String(call))
-}
-await assert.rejects(c.lookup('web', { port: 'http' }), TypeError)
-for (const check of [false, true]) {
-  await assert.rejects(c.register('web', 'a', '127.0.0.1', 80, { check, tag: 'a' }), /tag/)
-}`
-	h := newScriptHost(t)
-	node := h.start(h.agentURL, "node", "--input-type=module", "--eval", script)
-	if !node.Wait(t, waitTimeout).Success() {
-		t.Error(node.Log())
-	}
+	sh.Run(t, "ln -s "+harness.Muster+" etcdctl")
+	sh.Start(t, "./etcdctl --endpoints "+addr+" elect f -- my-value").Await(t, harness.WaitTimeout, "my-value")
+	sh.Start(t, "muster ctl --endpoints "+addr+" elect g -- -my-value").Await(t, harness.WaitTimeout, "-my-value")
 }

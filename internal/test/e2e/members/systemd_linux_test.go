@@ -1,4 +1,4 @@
-package e2e
+package members
 
 import (
 	"errors"
@@ -13,25 +13,17 @@ import (
 
 	"github.com/coreos/go-systemd/v22/unit"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-const unitDir = "../../../deploy/systemd"
-
-func readFile(t *testing.T, path string) string {
-	t.Helper()
-	b, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(b)
-}
+const unitDir = "../../../../deploy/systemd"
 
 // supervised is a unit's command, run as systemd would run it, with the unit's environment and a
 // notification socket.
 type supervised struct {
-	*process
+	*harness.Process
 	socket *net.UnixConn
 	all    bool // NotifyAccess=all: accept notifications from any process of the unit
 }
@@ -90,13 +82,13 @@ func startUnit(t *testing.T, text, environment string, replace ...string) superv
 		env = append(env, name+"="+value)
 	}
 	// Run the command through a shell, to approximate how systemd expands quotes and variables.
-	return supervised{start(t, program.NewOutput(), "", env, "/bin/bash", "-c", "exec "+command), socket, all}
+	return supervised{harness.Start(t, program.NewOutput(), "", env, "/bin/bash", "-c", "exec "+command), socket, all}
 }
 
 // awaitNotify waits until the process sends the given systemd notification.
 func (s supervised) awaitNotify(t *testing.T, want string) {
 	t.Helper()
-	if err := s.socket.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
+	if err := s.socket.SetReadDeadline(time.Now().Add(harness.WaitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	buf := make([]byte, 4096)
@@ -110,7 +102,7 @@ func (s supervised) awaitNotify(t *testing.T, want string) {
 			return
 		}
 		if err != nil || got != "WATCHDOG=1" && !strings.HasPrefix(got, "FDSTORE=1\n") && !strings.HasPrefix(got, "STATUS=") {
-			t.Fatalf("got notification %q, %v; want %q; process output:\n%s", got, err, want, tail(s.Log()))
+			t.Fatalf("got notification %q, %v; want %q; process output:\n%s", got, err, want, harness.Tail(s.Log()))
 		}
 	}
 }
@@ -139,30 +131,33 @@ func (s supervised) stop(t *testing.T) {
 	t.Helper()
 	s.Signal(t, syscall.SIGTERM)
 	s.awaitNotify(t, "STOPPING=1")
-	s.Wait(t, waitTimeout)
+	s.Wait(t, harness.WaitTimeout)
 }
 
 func TestSystemdUnitsNotifyReadyWatchdogAndStopping(t *testing.T) {
-	client, peer, dns, apart := freePort(t), freePort(t), freePort(t), freePort(t)
-	s := startUnit(t, readFile(t, unitDir+"/muster.service"), "MUSTER_DNS_LISTEN="+dns+
+	client, peer, dns, apart := harness.FreePort(t), harness.FreePort(t), harness.FreePort(t), harness.FreePort(t)
+	s := startUnit(t, harness.ReadFile(t, unitDir+"/muster.service"), "MUSTER_DNS_LISTEN="+dns+
 		"\nMUSTER_LISTEN_CLIENT_URLS=http://"+client+"\nMUSTER_LISTEN_PEER_URLS=http://"+peer,
-		"/usr/bin/muster", muster, "/var/lib/muster", t.TempDir())
+		"/usr/bin/muster", harness.Muster, "/var/lib/muster", t.TempDir())
 	s.awaitNotify(t, "READY=1")
-	if r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+client, "endpoint", "health"); r.code != 0 {
+	r := harness.RunProgram(t, nil, "", harness.Muster, "ctl", "--endpoints="+client, "endpoint", "health")
+	if r.Code != 0 {
 		t.Errorf("ready, but %+v", r)
 	}
 	s.awaitNotify(t, "WATCHDOG=1")
 
-	answers := startUnit(t, readFile(t, unitDir+"/muster-dns.service"), "MUSTER_DNS_FLAGS=--listen="+apart+" --endpoints="+client, "/usr/bin/muster", muster)
+	answers := startUnit(t, harness.ReadFile(t, unitDir+"/muster-dns.service"),
+		"MUSTER_DNS_FLAGS=--listen="+apart+" --endpoints="+client, "/usr/bin/muster", harness.Muster)
 	answers.awaitNotify(t, "READY=1")
 	config := filepath.Join(t.TempDir(), "registrar.yaml")
 	if err := os.WriteFile(config, []byte("store: {endpoints: ['"+client+"']}\ndrain: {delay: 0s}\nservices: [{name: web, addr: 10.0.0.7, ports: {http: 80}}]\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	registers := startUnit(t, readFile(t, unitDir+"/muster-registrar.service"), "", "/usr/bin/muster", muster, "/etc/muster/registrar.yaml", config)
+	registers := startUnit(t, harness.ReadFile(t, unitDir+"/muster-registrar.service"), "", "/usr/bin/muster",
+		harness.Muster, "/etc/muster/registrar.yaml", config)
 	registers.awaitNotify(t, "READY=1")
-	eventually(t, "the standalone DNS server resolves the registered service", func() bool {
-		records, _ := querySRV(apart, "web.default.svc.muster.internal.")
+	harness.Eventually(t, "the standalone DNS server resolves the registered service", func() bool {
+		records, _ := harness.QuerySRV(apart, "web.default.svc.muster.internal.")
 		return records > 0
 	})
 	registers.stop(t)
@@ -173,7 +168,7 @@ func TestSystemdUnitsNotifyReadyWatchdogAndStopping(t *testing.T) {
 // sidecarGuideUnit returns the unit from docs/guides/sidecar.md.
 func sidecarGuideUnit(t *testing.T) string {
 	t.Helper()
-	_, text, _ := strings.Cut(readFile(t, "../../../docs/guides/sidecar.md"), "```ini\n")
+	_, text, _ := strings.Cut(harness.ReadFile(t, "../../../../docs/guides/sidecar.md"), "```ini\n")
 	text, _, found := strings.Cut(text, "```")
 	if !found {
 		t.Fatal("docs/guides/sidecar.md has no unit")
@@ -184,26 +179,27 @@ func sidecarGuideUnit(t *testing.T) string {
 // The test runs the sidecar guide's unit for a program that notifies, with `muster dns` as that
 // program. The readiness notification therefore comes from a child of the unit's main process.
 func TestCommandUnderRegistrarNotifiesSystemd(t *testing.T) {
-	client, dns := freePort(t), freePort(t)
-	member := startUnit(t, readFile(t, unitDir+"/muster.service"), "MUSTER_DNS_LISTEN="+freePort(t)+
-		"\nMUSTER_LISTEN_CLIENT_URLS=http://"+client+"\nMUSTER_LISTEN_PEER_URLS=http://"+freePort(t),
-		"/usr/bin/muster", muster, "/var/lib/muster", t.TempDir())
+	client, dns := harness.FreePort(t), harness.FreePort(t)
+	member := startUnit(t, harness.ReadFile(t, unitDir+"/muster.service"), "MUSTER_DNS_LISTEN="+harness.FreePort(t)+
+		"\nMUSTER_LISTEN_CLIENT_URLS=http://"+client+"\nMUSTER_LISTEN_PEER_URLS=http://"+harness.FreePort(t),
+		"/usr/bin/muster", harness.Muster, "/var/lib/muster", t.TempDir())
 	member.awaitNotify(t, "READY=1")
-	s := startUnit(t, sidecarGuideUnit(t), "MUSTER_ENDPOINTS="+client, "/usr/bin/muster", muster,
+	s := startUnit(t, sidecarGuideUnit(t), "MUSTER_ENDPOINTS="+client, "/usr/bin/muster", harness.Muster,
 		"Type=exec", "Type=notify\nNotifyAccess=all",
-		"/usr/bin/web --listen :8080", muster+" dns --endpoints "+client+" --listen "+dns,
+		"/usr/bin/web --listen :8080", harness.Muster+" dns --endpoints "+client+" --listen "+dns,
 		"--check http:/", "--check tcp:"+dns, " -- ", " --drain-delay 0s -- ")
 	s.awaitNotify(t, "READY=1")
-	awaitAnswer(t, dns, "web.svc.muster.internal.", 1)
+	harness.AwaitAnswer(t, dns, "web.svc.muster.internal.", 1)
 	s.stop(t)
 	member.stop(t)
 }
 
 func TestSystemdUnitsAndSettingsAreValid(t *testing.T) {
 	for command, files := range map[string][]string{"server": {"server.env", "muster.service"}, "link": {"link.env"}, "backup run": {"backup.env"}} {
-		help := runProgram(t, nil, "", muster, strings.Fields(command+" --help")...).stdout
+		help := harness.RunProgram(t, nil, "", harness.Muster, strings.Fields(command+" --help")...).Stdout
 		for _, file := range files {
-			for _, v := range regexp.MustCompile(`(?m)^(?:#|Environment=)?MUSTER_([A-Z_]+)=`).FindAllStringSubmatch(readFile(t, unitDir+"/"+file), -1) {
+			for _, v := range regexp.MustCompile(`(?m)^(?:#|Environment=)?MUSTER_([A-Z_]+)=`).FindAllStringSubmatch(
+				harness.ReadFile(t, unitDir+"/"+file), -1) {
 				// Tokens have variables, but no flags.
 				if flag := "--" + strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(strings.TrimPrefix(v[1], "LINK_"), "BACKUP_"), "_", "-")) + " "; !strings.Contains(help, flag) && !strings.Contains(help, "$MUSTER_"+v[1]) {
 					t.Errorf("%s: MUSTER_%s does not correspond to a flag", file, v[1])
@@ -217,7 +213,7 @@ func TestSystemdUnitsAndSettingsAreValid(t *testing.T) {
 		t.Fatalf("units: %v, %v", units, err)
 	}
 	for _, path := range units {
-		name, text := strings.Replace(filepath.Base(path), "@", "@us", 1), readFile(t, path)
+		name, text := strings.Replace(filepath.Base(path), "@", "@us", 1), harness.ReadFile(t, path)
 		verifyUnit(t, analyze, name, text)
 		if hidden := strings.Contains(text, "\nInaccessiblePaths=-/var/lib/muster "); hidden == (name == "muster.service") {
 			t.Errorf("%s: the member's directory is inaccessible = %t", name, hidden)
@@ -230,29 +226,31 @@ func TestSystemdUnitsAndSettingsAreValid(t *testing.T) {
 }
 
 func TestTheMembersUnitWaitsForTheDiskOfItsDataDirectory(t *testing.T) {
-	unit := readFile(t, unitDir+"/muster.service")
+	unit := harness.ReadFile(t, unitDir+"/muster.service")
 	dir := regexp.MustCompile(`\nEnvironment=MUSTER_DATA_DIR=(.*)`).FindStringSubmatch(unit)[1]
-	wantText(t, unit, "\nRequiresMountsFor="+dir+"\n")
+	harness.WantText(t, unit, "\nRequiresMountsFor="+dir+"\n")
 }
 
 func verifyUnit(t *testing.T, analyze, name, text string) {
 	t.Helper()
 	// systemd-analyze requires the unit's executable to exist.
 	copied := filepath.Join(t.TempDir(), name)
-	if err := os.WriteFile(copied, []byte(strings.ReplaceAll(text, "/usr/bin/muster", muster)), 0o600); err != nil {
+	err := os.WriteFile(copied, []byte(strings.ReplaceAll(text, "/usr/bin/muster", harness.Muster)), 0o600)
+	if err != nil {
 		t.Fatal(err)
 	}
 	// For an unknown key, systemd-analyze prints a warning but exits with 0. Check both the output
 	// and the exit code.
-	if r := runProgram(t, nil, "", analyze, "verify", "--man=no", copied); r.code != 0 || r.stdout+r.stderr != "" {
+	if r := harness.RunProgram(t, nil, "", analyze, "verify", "--man=no", copied); r.Code != 0 ||
+		r.Stdout+r.Stderr != "" {
 		t.Errorf("systemd-analyze verify: %+v", r)
 	}
 	if name == "web.service" {
 		return // sandboxing this unit is up to the user
 	}
-	r := runProgram(t, nil, "", analyze, "security", "--offline=true", "--no-pager", copied)
-	if !regexp.MustCompile(`Overall exposure level for \S+ [\d.]+ (OK|SAFE|PERFECT)`).MatchString(r.stdout) {
-		t.Errorf("systemd-analyze security: %s%s", r.stdout, r.stderr)
+	r := harness.RunProgram(t, nil, "", analyze, "security", "--offline=true", "--no-pager", copied)
+	if !regexp.MustCompile(`Overall exposure level for \S+ [\d.]+ (OK|SAFE|PERFECT)`).MatchString(r.Stdout) {
+		t.Errorf("systemd-analyze security: %s%s", r.Stdout, r.Stderr)
 	}
 }
 
@@ -260,14 +258,15 @@ func verifyUnit(t *testing.T, analyze, name, text string) {
 // directories are changed.
 func TestEtcdsOwnSystemdUnitAndSettingsStartMuster(t *testing.T) {
 	dir := t.TempDir()
-	if err := os.Symlink(muster, filepath.Join(dir, "etcd")); err != nil {
+	if err := os.Symlink(harness.Muster, filepath.Join(dir, "etcd")); err != nil {
 		t.Fatal(err)
 	}
-	client, peer := freePort(t), freePort(t)
-	s := startUnit(t, readFile(t, "testdata/etcd.service"), readFile(t, "testdata/etcd.conf"),
+	client, peer := harness.FreePort(t), harness.FreePort(t)
+	s := startUnit(t, harness.ReadFile(t, "testdata/etcd.service"), harness.ReadFile(t, "testdata/etcd.conf"),
 		"/usr/bin/etcd", filepath.Join(dir, "etcd"), "/var/lib/etcd", dir, "localhost:2379", client, "localhost:2380", peer)
 	s.awaitNotify(t, "READY=1")
-	if r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+client, "put", "k", "v"); r.stdout != "OK\n" {
+	r := harness.RunProgram(t, nil, "", harness.Muster, "ctl", "--endpoints="+client, "put", "k", "v")
+	if r.Stdout != "OK\n" {
 		t.Errorf("put: %+v", r)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "default.etcd")); err != nil {

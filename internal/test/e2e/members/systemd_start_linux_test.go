@@ -1,4 +1,4 @@
-package e2e
+package members
 
 import (
 	"net"
@@ -6,29 +6,19 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
-	"github.com/musterhq/muster/internal/testutil/program"
 )
-
-// systemIs returns a variable that makes 'systemctl is-system-running' print the given state.
-func systemIs(t *testing.T, state string) string {
-	t.Helper()
-	dir := t.TempDir()
-	if err := program.WriteScript(dir+"/systemctl", "#!/bin/sh\necho "+state+"\n"); err != nil {
-		t.Fatal(err)
-	}
-	return "PATH=" + dir
-}
 
 // awaitText returns the unit's notifications up to the first that contains text.
 func (s supervised) awaitText(t *testing.T, text string) (all string) {
 	t.Helper()
-	s.socket.SetReadDeadline(time.Now().Add(waitTimeout))
+	s.socket.SetReadDeadline(time.Now().Add(harness.WaitTimeout))
 	for buf := make([]byte, 4096); !strings.Contains(all, text); {
 		n, _, err := s.read(buf)
 		if err != nil {
-			t.Fatalf("no notification has %q: %v\n%s\n%s", text, err, all, tail(s.Log()))
+			t.Fatalf("no notification has %q: %v\n%s\n%s", text, err, all, harness.Tail(s.Log()))
 		}
 		all += string(buf[:n]) + "\n"
 	}
@@ -51,7 +41,7 @@ func TestOnlyAPermanentFaultAfterTheBootFailsTheUnit(t *testing.T) {
 		{"muster-agent", "MUSTER_METRICS_LISTEN=" + busy.Addr().String(), "running", "in use", 78},
 		{"muster-agent", "MUSTER_METRICS_LISTEN=192.0.2.1:1", "running", "cannot assign", 1},
 		{"muster", "MUSTER_LOG_LEVEL=loud", "running", "loud", 78},
-		{"muster", holdAt(lowHold), "running", "too low", 78},
+		{"muster", harness.HoldAt(harness.LowHold), "running", "too low", 78},
 		{"muster", "MUSTER_LISTEN_CLIENT_URLS=http://" + busy.Addr().String(), "running", "in use", 78},
 		{"muster", "MUSTER_WALDIR=wal", "running", "rename it to MUSTER_WAL_DIR", 78},
 		{"muster", "MUSTER_NAME=m1 # first", "running", "ends in a comment", 78},
@@ -61,11 +51,13 @@ func TestOnlyAPermanentFaultAfterTheBootFailsTheUnit(t *testing.T) {
 		{"muster-backup", "MUSTER_BACKUP_RETAIN=long", "running", "long", 78},
 	} {
 		h := newUnitHost(t)
-		h.write(t, "/etc/muster/agent.yaml", "endpoints: ['"+freePort(t)+"']\ndns-listen: "+h.dns)
-		text := readFile(t, unitDir+"/"+c.unit+".service")
-		s := startUnit(t, text, c.setting+"\nMUSTER_LISTEN_PEER_URLS=http://"+freePort(t)+"\n"+systemIs(t, c.state), h.paths()...)
+		h.write(t, "/etc/muster/agent.yaml", "endpoints: ['"+harness.FreePort(t)+"']\ndns-listen: "+h.dns)
+		text := harness.ReadFile(t, unitDir+"/"+c.unit+".service")
+		s := startUnit(t, text, c.setting+"\nMUSTER_LISTEN_PEER_URLS=http://"+harness.FreePort(t)+"\n"+
+			harness.SystemIs(t, c.state), h.paths()...)
 		said := s.awaitText(t, c.reason)
-		if code := s.Wait(t, waitTimeout).ExitCode(); code != c.code || !strings.Contains(text, "\nRestartPreventExitStatus=78\n") {
+		code := s.Wait(t, harness.WaitTimeout).ExitCode()
+		if code != c.code || !strings.Contains(text, "\nRestartPreventExitStatus=78\n") {
 			t.Errorf("%+v: the exit code is %d", c, code)
 		}
 		if strings.Count(said, "FDSTORE=1") != strings.Count(said, "FDSTOREREMOVE=1") {
@@ -77,9 +69,11 @@ func TestOnlyAPermanentFaultAfterTheBootFailsTheUnit(t *testing.T) {
 func TestAMemberWithoutAQuorumIsReadyOnlyDuringTheBoot(t *testing.T) {
 	t.Parallel()
 	start := func(state string) supervised {
-		peer := "http://" + freePort(t)
-		return startUnit(t, readFile(t, unitDir+"/muster.service"), "MUSTER_NAME=m1\nMUSTER_INITIAL_CLUSTER=m1="+peer+",m2=http://"+freePort(t)+
-			"\nMUSTER_LISTEN_PEER_URLS="+peer+"\nMUSTER_LISTEN_CLIENT_URLS=http://"+freePort(t)+"\nMUSTER_DNS_LISTEN="+freePort(t)+"\n"+systemIs(t, state), newUnitHost(t).paths()...)
+		peer := "http://" + harness.FreePort(t)
+		return startUnit(t, harness.ReadFile(t, unitDir+"/muster.service"),
+			"MUSTER_NAME=m1\nMUSTER_INITIAL_CLUSTER=m1="+peer+",m2=http://"+harness.FreePort(t)+
+				"\nMUSTER_LISTEN_PEER_URLS="+peer+"\nMUSTER_LISTEN_CLIENT_URLS=http://"+harness.FreePort(t)+
+				"\nMUSTER_DNS_LISTEN="+harness.FreePort(t)+"\n"+harness.SystemIs(t, state), newUnitHost(t).paths()...)
 	}
 	booting, running := start("starting"), start("running")
 	said := running.awaitText(t, "waiting for a majority")

@@ -1,4 +1,4 @@
-package e2e
+package members
 
 import (
 	"cmp"
@@ -15,6 +15,8 @@ import (
 	coltracepb "go.opentelemetry.io/proto/otlp/collector/trace/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // collector is a fake OpenTelemetry trace collector.
@@ -62,26 +64,29 @@ func TestACallIsSeenInItsCallersTrace(t *testing.T) {
 	go func() { _ = srv.Serve(lis) }()
 	defer srv.Stop()
 
-	m := newMember(t, "m1", "--enable-distributed-tracing", "--distributed-tracing-address="+lis.Addr().String(),
+	m := harness.NewMember(t, "m1", "--enable-distributed-tracing",
+		"--distributed-tracing-address="+lis.Addr().String(),
 		"--distributed-tracing-service-name=store", "--distributed-tracing-instance-id=one")
 	m.Start(t)
-	cl := connect(t, m.Client)
+	cl := harness.Connect(t, m.Client)
 	parent := func(trace int, sampled string) string { return fmt.Sprintf("00-%032x-%016x-%s", trace, 7, sampled) }
 	in := func(trace int, sampled string) context.Context {
-		return metadata.AppendToOutgoingContext(within(t, waitTimeout), "traceparent", parent(trace, sampled))
+		return metadata.AppendToOutgoingContext(harness.Within(t, harness.WaitTimeout),
+			"traceparent", parent(trace, sampled))
 	}
 
-	must[*clientv3.PutResponse](t)(cl.Put(in(1, "01"), "k", "secret"))
-	must[*clientv3.GetResponse](t)(cl.Get(in(1, "01"), "k", clientv3.WithPrefix(), clientv3.WithLimit(5)))
-	must[*clientv3.TxnResponse](t)(cl.Txn(in(1, "01")).If(clientv3.Compare(clientv3.Version("k"), "=", 1)).Then(clientv3.OpDelete("k")).Commit())
-	lease := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(in(1, "01"), 60))
-	must[*clientv3.LeaseKeepAliveResponse](t)(cl.KeepAliveOnce(in(1, "01"), lease.ID))
-	must[*clientv3.MemberListResponse](t)(cl.MemberList(in(1, "01")))
+	harness.Must[*clientv3.PutResponse](t)(cl.Put(in(1, "01"), "k", "secret"))
+	harness.Must[*clientv3.GetResponse](t)(cl.Get(in(1, "01"), "k", clientv3.WithPrefix(), clientv3.WithLimit(5)))
+	harness.Must[*clientv3.TxnResponse](t)(
+		cl.Txn(in(1, "01")).If(clientv3.Compare(clientv3.Version("k"), "=", 1)).Then(clientv3.OpDelete("k")).Commit())
+	lease := harness.Must[*clientv3.LeaseGrantResponse](t)(cl.Grant(in(1, "01"), 60))
+	harness.Must[*clientv3.LeaseKeepAliveResponse](t)(cl.KeepAliveOnce(in(1, "01"), lease.ID))
+	harness.Must[*clientv3.MemberListResponse](t)(cl.MemberList(in(1, "01")))
 	ctx, cancel := context.WithCancel(in(1, "01"))
 	<-cl.Watch(ctx, "k", clientv3.WithCreatedNotify())
 	cancel()
-	must[*clientv3.PutResponse](t)(cl.Put(in(2, "00"), "unwanted", ""))
-	put(t, cl, "unwanted", "")
+	harness.Must[*clientv3.PutResponse](t)(cl.Put(in(2, "00"), "unwanted", ""))
+	harness.Put(t, cl, "unwanted", "")
 	q, err := http.NewRequestWithContext(in(1, "01"), http.MethodPost, "http://"+m.Client+"/v3/kv/range", strings.NewReader(`{"key":"anNvbg=="}`))
 	if err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-package e2e
+package overload
 
 import (
 	"flag"
@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/internal/limit/budget"
 	resources "github.com/musterhq/muster/internal/load/process"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -26,27 +27,28 @@ var (
 const backupClients = 200
 
 // startBackupRunner starts a runner with a new archive, and waits until it has stored a base.
-func startBackupRunner(t *testing.T, m *Member) *process {
+func startBackupRunner(t *testing.T, m *harness.Member) *harness.Process {
 	t.Helper()
-	dir, key := t.TempDir(), must[*age.X25519Identity](t)(age.GenerateX25519Identity())
-	p := start(t, program.NewOutput(), "", nil, muster, "backup", "run", "--endpoints", m.Client, "--to", dir, "--data-dir", t.TempDir(),
+	dir, key := t.TempDir(), harness.Must[*age.X25519Identity](t)(age.GenerateX25519Identity())
+	p := harness.Start(t, program.NewOutput(), "", nil, harness.Muster, "backup", "run", "--endpoints", m.Client,
+		"--to", dir, "--data-dir", t.TempDir(),
 		"--recipient", key.Recipient().String())
-	eventually(t, "the runner stores a base", func() bool {
-		return len(must[[]string](t)(filepath.Glob(filepath.Join(dir, "*", "base", "*.age")))) > 0
+	harness.Eventually(t, "the runner stores a base", func() bool {
+		return len(harness.Must[[]string](t)(filepath.Glob(filepath.Join(dir, "*", "base", "*.age")))) > 0
 	})
 	return p
 }
 
 // openLogStreams returns the number of a member's open Backup.Log calls.
-func openLogStreams(t *testing.T, m *Member) (open float64) {
+func openLogStreams(t *testing.T, m *harness.Member) (open float64) {
 	t.Helper()
-	for line := range strings.Lines(metrics(t, m)) {
+	for line := range strings.Lines(harness.Metrics(t, m)) {
 		if !strings.Contains(line, `grpc_method="Log",grpc_service="musterpb.Backup"`) {
 			continue
 		}
 		name, _, _ := strings.Cut(line, "{")
 		sign := map[string]float64{"grpc_server_started_total": 1, "grpc_server_handled_total": -1}[name]
-		open += sign * must[float64](t)(strconv.ParseFloat(strings.Fields(line)[1], 64))
+		open += sign * harness.Must[float64](t)(strconv.ParseFloat(strings.Fields(line)[1], 64))
 	}
 	return open
 }
@@ -60,14 +62,14 @@ func TestBackupCostInCPU(t *testing.T) {
 		// The order is without, with, with, without and so on, so that a drift affects both alike.
 		backup := (round+1)&2 != 0
 		t.Run(fmt.Sprintf("round=%d,backup=%t", round/2+1, backup), func(t *testing.T) {
-			c := startCluster(t, 1)
+			c := harness.StartCluster(t, 1)
 			m := c.Members[0]
 			if backup {
 				startBackupRunner(t, m)
 			}
-			before := must[time.Duration](t)(resources.CPU(m.Cmd.Process.Pid))
+			before := harness.Must[time.Duration](t)(resources.CPU(m.Cmd.Process.Pid))
 			report := flood(t, c, "k", backupClients, *backupRound)
-			used := must[time.Duration](t)(resources.CPU(m.Cmd.Process.Pid)) - before
+			used := harness.Must[time.Duration](t)(resources.CPU(m.Cmd.Process.Pid)) - before
 			if len(report.Errors) > 0 || backup && openLogStreams(t, m) != 1 {
 				t.Fatalf("writes failed (%v), or the runner does not follow the member", report.Errors)
 			}
@@ -78,7 +80,7 @@ func TestBackupCostInCPU(t *testing.T) {
 	if t.Failed() {
 		return
 	}
-	without, with := median(perPut[false]), median(perPut[true])
+	without, with := harness.Median(perPut[false]), harness.Median(perPut[true])
 	added := 100 * (float64(with)/float64(without) - 1)
 	t.Logf("median CPU per put: %v without backup, %v with backup (%+.1f %%)", without, with, added)
 	if added > 5 {
@@ -92,13 +94,13 @@ func TestBackupCostOfAStalledRunner(t *testing.T) {
 	if *backupRound == 0 {
 		t.Skip("run make bench-backup")
 	}
-	c := startCluster(t, 1, "--enable-pprof")
+	c := harness.StartCluster(t, 1, "--enable-pprof")
 	m := c.Members[0]
 	heap := func() float64 {
 		for range 2 { // the second collection empties the pools
-			mustRequest(t, "", "GET", m.Client+"/debug/pprof/heap?gc=1", "")
+			harness.MustRequest(t, "", "GET", m.Client+"/debug/pprof/heap?gc=1", "")
 		}
-		return metric(t, m, "go_memstats_heap_alloc_bytes") / (1 << 20)
+		return harness.Metric(t, m, "go_memstats_heap_alloc_bytes") / (1 << 20)
 	}
 	runner := startBackupRunner(t, m)
 	runner.Signal(t, syscall.SIGSTOP)
@@ -114,7 +116,7 @@ func TestBackupCostOfAStalledRunner(t *testing.T) {
 		}
 	}
 	runner.Signal(t, syscall.SIGKILL)
-	runner.Wait(t, waitTimeout)
+	runner.Wait(t, harness.WaitTimeout)
 	cost := stalled - heap()
 	t.Logf("a runner that was stopped during %d puts (%d MiB) cost the member %.1f MiB", report.Done, report.Done*floodValue>>20, cost)
 	if cost >= 32 {

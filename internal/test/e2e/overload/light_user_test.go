@@ -1,4 +1,4 @@
-package e2e
+package overload
 
 import (
 	"context"
@@ -22,6 +22,7 @@ import (
 
 	"github.com/musterhq/muster/internal/load/h2load"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/internal/testutil/speed"
@@ -71,11 +72,13 @@ func TestALightUserBesideAHeavyOne(t *testing.T) {
 	} {
 		t.Run(load.name, func(t *testing.T) {
 			t.Run("muster", func(t *testing.T) {
-				c := startCluster(t, load.members, "--heartbeat-interval=100", "--election-timeout=3000")
+				c := harness.StartCluster(t, load.members, "--heartbeat-interval=100", "--election-timeout=3000")
 				members := c.Members
 				if len(members) > 1 {
-					leader := c.Leader(t, connect(t, c.Endpoints()...))
-					members = slices.DeleteFunc(slices.Clone(members), func(m *Member) bool { return m == leader })
+					leader := c.Leader(t, harness.Connect(t, c.Endpoints()...))
+					members = slices.DeleteFunc(slices.Clone(members), func(m *harness.Member) bool {
+						return m == leader
+					})
 				}
 				for _, missed := range runBeside(t, load, members[0].Client, members[len(members)-1].Client) {
 					t.Error(missed)
@@ -95,9 +98,10 @@ func startComparedEtcd(t *testing.T) (addr string) {
 	t.Helper()
 	m := cluster.NewMember(t, "e")
 	addr = m.Client
-	p := start(t, program.NewOutput(), "", nil, *lightEtcd, append(m.Flags(), cluster.InitialCluster(m), "--log-level=error")...)
-	if _, err := connect(t, addr).Get(within(t, waitTimeout), "x"); err != nil {
-		t.Fatalf("etcd: %v: %s", err, tail(p.Log()))
+	p := harness.Start(t, program.NewOutput(), "", nil, *lightEtcd,
+		append(m.Flags(), cluster.InitialCluster(m), "--log-level=error")...)
+	if _, err := harness.Connect(t, addr).Get(harness.Within(t, harness.WaitTimeout), "x"); err != nil {
+		t.Fatalf("etcd: %v: %s", err, harness.Tail(p.Log()))
 	}
 	return addr
 }
@@ -111,17 +115,19 @@ func runBeside(t *testing.T, load heavyLoad, heavyAddr, lightAddr string) (misse
 	idle := measureAll(t.Context(), ops, 2*time.Second)
 
 	const rampUp = time.Second
-	spec := must[[]byte](t)(json.Marshal(heavySpec{load.name, heavyAddr, token, load.clients, *lightFor + rampUp}))
-	heavy := start(t, program.NewOutput(), "", []string{heavyEnv + "=" + string(spec)}, must[string](t)(os.Executable()))
-	if err := heavy.AwaitLine(within(t, waitTimeout), heavyBegun); err != nil {
-		t.Fatalf("the heavy user: %v: %s", err, tail(heavy.Log()))
+	spec := harness.Must[[]byte](t)(
+		json.Marshal(heavySpec{load.name, heavyAddr, token, load.clients, *lightFor + rampUp}))
+	heavy := harness.Start(t, program.NewOutput(), "", []string{heavyEnv + "=" + string(spec)},
+		harness.Must[string](t)(os.Executable()))
+	if err := heavy.AwaitLine(harness.Within(t, harness.WaitTimeout), heavyBegun); err != nil {
+		t.Fatalf("the heavy user: %v: %s", err, harness.Tail(heavy.Log()))
 	}
 	pace(t.Context(), rampUp)
 	loaded := measureAll(t.Context(), ops, *lightFor)
 	state := heavy.Wait(t, 2*time.Minute)
 	report := strings.TrimSpace(strings.TrimPrefix(heavy.Log(), heavyBegun))
 	if !state.Success() {
-		missed = append(missed, "the heavy user failed: "+tail(report))
+		missed = append(missed, "the heavy user failed: "+harness.Tail(report))
 	}
 
 	var table strings.Builder
@@ -152,7 +158,7 @@ func runBeside(t *testing.T, load heavyLoad, heavyAddr, lightAddr string) (misse
 // prepareUsers stores the load's data, enables authentication and returns the heavy user's token.
 func prepareUsers(t *testing.T, addr string, load heavyLoad) string {
 	t.Helper()
-	admin, ctx := connect(t, addr), within(t, 2*time.Minute)
+	admin, ctx := harness.Connect(t, addr), harness.Within(t, 2*time.Minute)
 	check := func(_ any, err error) {
 		t.Helper()
 		if err != nil {
@@ -182,7 +188,7 @@ func prepareUsers(t *testing.T, addr string, load heavyLoad) string {
 		}
 	}
 	check(admin.AuthEnable(ctx))
-	return must[*clientv3.AuthenticateResponse](t)(admin.Authenticate(ctx, "heavy", "heavy")).Token
+	return harness.Must[*clientv3.AuthenticateResponse](t)(admin.Authenticate(ctx, "heavy", "heavy")).Token
 }
 
 // A lightOperation is a request that is repeated at intervals, concurrently with the others.
@@ -194,9 +200,10 @@ type lightOperation struct {
 
 func lightOperations(t *testing.T, addr string) []lightOperation {
 	t.Helper()
-	cl := must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{addr}, Username: "light", Password: "light"}))
+	cl := harness.Must[*sdk.Client](t)(sdk.Open(t.Context(),
+		sdk.Config{Endpoints: []string{addr}, Username: "light", Password: "light"}))
 	t.Cleanup(func() { cl.Close() })
-	session := must[*sdk.Session](t)(sdk.NewSession(t.Context(), cl, sdk.WithTTL(time.Minute)))
+	session := harness.Must[*sdk.Session](t)(sdk.NewSession(t.Context(), cl, sdk.WithTTL(time.Minute)))
 	t.Cleanup(func() { _ = session.Close(context.WithoutCancel(t.Context())) })
 	mutex := lock.NewMutex(session, "/light/lock")
 	reg := registry.New(registry.Config{Store: cl})
@@ -209,7 +216,7 @@ func lightOperations(t *testing.T, addr string) []lightOperation {
 	if err := register(t.Context(), "checked"); err != nil {
 		t.Fatal(err)
 	}
-	logins, registered := connect(t, addr), 0
+	logins, registered := harness.Connect(t, addr), 0
 	const often = 20 * time.Millisecond
 	return []lightOperation{
 		{"put", often, func(ctx context.Context, _ int) error {

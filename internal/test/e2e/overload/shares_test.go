@@ -1,4 +1,4 @@
-package e2e
+package overload
 
 import (
 	"context"
@@ -18,21 +18,15 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
-func startSmallMember(t *testing.T) *Member {
+func startSmallMember(t *testing.T) *harness.Member {
 	t.Helper()
-	return startCluster(t, 1, "--max-pending-requests=32", "--bcrypt-cost=4", "--enable-v2").Members[0]
-}
-
-func dialPlain(t *testing.T, addr string) *grpc.ClientConn {
-	t.Helper()
-	conn := must[*grpc.ClientConn](t)(grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials())))
-	t.Cleanup(func() { conn.Close() })
-	return conn
+	return harness.StartCluster(t, 1, "--max-pending-requests=32", "--bcrypt-cost=4", "--enable-v2").Members[0]
 }
 
 // saturateWrites puts from many goroutines until the test ends. It returns once a put has been
@@ -51,7 +45,7 @@ func saturateWrites(ctx context.Context, t *testing.T, conn *grpc.ClientConn) {
 			}
 		})
 	}
-	eventually(t, "a put is refused", refused.Load)
+	harness.Eventually(t, "a put is refused", refused.Load)
 }
 
 // writeOverHTTP writes a few times through each of the member's HTTP APIs.
@@ -66,7 +60,8 @@ func writeOverHTTP(t *testing.T, client *http.Client, addr, token string) {
 			{"POST", fmt.Sprint("/v1/locks/light-", i), ""},
 			{"POST", "/v1/queues/light-queue/items", "item"},
 		} {
-			q := must[*http.Request](t)(http.NewRequestWithContext(within(t, waitTimeout), r.method, "http://"+addr+r.path, strings.NewReader(r.body)))
+			q := harness.Must[*http.Request](t)(http.NewRequestWithContext(harness.Within(t, harness.WaitTimeout),
+				r.method, "http://"+addr+r.path, strings.NewReader(r.body)))
 			if token != "" {
 				q.Header.Set("Authorization", token)
 			}
@@ -89,21 +84,21 @@ func answerOf(client *http.Client, q *http.Request) (code int, text string) {
 
 func TestAFloodOfWritesLeavesRoomForAnotherUser(t *testing.T) {
 	m := startSmallMember(t)
-	admin := connect(t, m.Client)
+	admin := harness.Connect(t, m.Client)
 	heavy := prepareUsers(t, m.Client, heavyLoad{})
-	light := must[*clientv3.AuthenticateResponse](t)(admin.Authenticate(t.Context(), "light", "light")).Token
+	light := harness.Must[*clientv3.AuthenticateResponse](t)(admin.Authenticate(t.Context(), "light", "light")).Token
 	as := func(token string) context.Context {
 		return metadata.AppendToOutgoingContext(t.Context(), rpctypes.TokenFieldNameGRPC, token)
 	}
 	// both users share this connection, as they would behind an agent
-	conn := dialPlain(t, m.Client)
+	conn := harness.DialPlain(t, m.Client)
 	saturateWrites(as(heavy), t, conn)
 	for range 10 {
 		if _, err := pb.NewKVClient(conn).Put(as(light), &pb.PutRequest{Key: []byte("/light/key")}); err != nil {
 			t.Errorf("a put on the heavy user's connection: %v", err)
 		}
 	}
-	if _, err := admin.Authenticate(within(t, waitTimeout), "heavy", "heavy"); err != nil {
+	if _, err := admin.Authenticate(harness.Within(t, harness.WaitTimeout), "heavy", "heavy"); err != nil {
 		t.Errorf("the heavy user's own login: %v", err)
 	}
 	writeOverHTTP(t, http.DefaultClient, m.Client, light)
@@ -111,7 +106,7 @@ func TestAFloodOfWritesLeavesRoomForAnotherUser(t *testing.T) {
 
 func TestAFloodOfWritesLeavesRoomForAnotherAddressAndForHealthChanges(t *testing.T) {
 	m := startSmallMember(t)
-	conn := dialPlain(t, m.Client)
+	conn := harness.DialPlain(t, m.Client)
 	saturateWrites(t.Context(), t, conn)
 	other := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
 	client := &http.Client{Transport: &http.Transport{DialContext: other.DialContext}}
@@ -120,7 +115,7 @@ func TestAFloodOfWritesLeavesRoomForAnotherAddressAndForHealthChanges(t *testing
 	health := &pb.PutRequest{Key: []byte("/muster/v1/health/default/other/a")}
 	for range 10 {
 		txn := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: health}}}}
-		if _, err := pb.NewKVClient(conn).Txn(within(t, waitTimeout), txn); err != nil {
+		if _, err := pb.NewKVClient(conn).Txn(harness.Within(t, harness.WaitTimeout), txn); err != nil {
 			t.Errorf("a health change on the flooding connection: %v", err)
 		}
 	}
@@ -130,9 +125,10 @@ func TestManyWrongPasswordsNeverLookLikeAnOutage(t *testing.T) {
 	t.Parallel()
 	m := startSmallMember(t)
 	prepareUsers(t, m.Client, heavyLoad{})
-	cl := connect(t, m.Client)
+	cl := harness.Connect(t, m.Client)
 	for range 4 {
-		if _, err := cl.Authenticate(within(t, waitTimeout), "heavy", "old"); !errors.Is(err, rpctypes.ErrAuthFailed) {
+		_, err := cl.Authenticate(harness.Within(t, harness.WaitTimeout), "heavy", "old")
+		if !errors.Is(err, rpctypes.ErrAuthFailed) {
 			t.Fatalf("a wrong password: %v", err)
 		}
 	}
@@ -145,7 +141,8 @@ func TestManyWrongPasswordsNeverLookLikeAnOutage(t *testing.T) {
 	for range 25 {
 		for _, route := range routes {
 			method, path, _ := strings.Cut(route, " ")
-			q := must[*http.Request](t)(http.NewRequestWithContext(ctx, method, "http://"+m.Client+path, strings.NewReader(`{"name": "heavy", "password": "old"}`)))
+			q := harness.Must[*http.Request](t)(http.NewRequestWithContext(ctx, method, "http://"+m.Client+path,
+				strings.NewReader(`{"name": "heavy", "password": "old"}`)))
 			q.SetBasicAuth("heavy", "old")
 			wg.Go(func() {
 				switch code, text := answerOf(http.DefaultClient, q); {
@@ -160,7 +157,8 @@ func TestManyWrongPasswordsNeverLookLikeAnOutage(t *testing.T) {
 			})
 		}
 	}
-	must[*clientv3.AuthenticateResponse](t)(cl.Authenticate(within(t, waitTimeout), "light", "light"))
+	harness.Must[*clientv3.AuthenticateResponse](t)(cl.Authenticate(harness.Within(t, harness.WaitTimeout),
+		"light", "light"))
 	wg.Wait()
 	for _, route := range routes {
 		if _, ok := throttled.Load(route); !ok {

@@ -1,4 +1,4 @@
-package e2e
+package overload
 
 import (
 	"bytes"
@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 func init() {
@@ -42,11 +42,11 @@ func startOversizeAgent(t *testing.T) stalledTarget {
 
 // stalledAgent is an agent with all its listeners, and the users that call it.
 type stalledAgent struct {
-	*process
-	member                                    *Member
+	*harness.Process
+	member                                    *harness.Member
 	http, consul, etcd, dns, gateway, metrics string
-	root                                      httpUser // connected to the member
-	heavy                                     grpcUser // connected to the agent
+	root                                      harness.HTTPUser // connected to the member
+	heavy                                     grpcUser         // connected to the agent
 	routes                                    []stalledRoute
 	oversize                                  []stalledRoute // see startOversizeAgent
 }
@@ -56,37 +56,42 @@ func startStalledAgent(t *testing.T) (*stalledAgent, stalledTarget) {
 	if err := os.WriteFile(password, []byte("secret"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	m := newMember(t, "stalled", "--initial-root-password-file="+password, "--bcrypt-cost=4", "--unsafe-no-fsync", "--log-level=debug", "--auth-token-ttl=86400")
+	m := harness.NewMember(t, "stalled", "--initial-root-password-file="+password, "--bcrypt-cost=4",
+		"--unsafe-no-fsync", "--log-level=debug", "--auth-token-ttl=86400")
 	m.Start(t)
 	t.Cleanup(http.DefaultClient.CloseIdleConnections)
 	a := &stalledAgent{
-		member: m, root: loginHTTP(t, m, "root"),
-		http: freePort(t), consul: freePort(t), etcd: freePort(t), dns: freePort(t), gateway: freePort(t), metrics: freePort(t),
+		member: m, root: harness.LoginHTTP(t, m, "root"),
+		http: harness.FreePort(t), consul: harness.FreePort(t), etcd: harness.FreePort(t), dns: harness.FreePort(t),
+		gateway: harness.FreePort(t), metrics: harness.FreePort(t),
 	}
-	a.root.must(t, "POST /v3/auth/role/add", `{"name":"heavy"}`)
+	a.root.Must(t, "POST /v3/auth/role/add", `{"name":"heavy"}`)
 	for _, name := range []string{"heavy", "light"} {
-		a.root.must(t, "POST /v3/auth/user/add", `{"name":"`+name+`","password":"secret"}`)
-		a.root.must(t, "POST /v3/auth/user/grant", `{"user":"`+name+`","role":"root"}`)
+		a.root.Must(t, "POST /v3/auth/user/add", `{"name":"`+name+`","password":"secret"}`)
+		a.root.Must(t, "POST /v3/auth/user/grant", `{"user":"`+name+`","role":"root"}`)
 	}
-	a.root.must(t, "POST /v3/auth/user/add", `{"name":"narrow","password":"secret"}`)
+	a.root.Must(t, "POST /v3/auth/user/add", `{"name":"narrow","password":"secret"}`)
 	seedLargeAnswers(t, a.root)
 	seedLargeCalls(t, loginGRPC(t, m.Client, "root"))
-	a.process = startEndpoint(t, "agent", "--data-dir", t.TempDir(), "--endpoints", m.Client, "--user=root", "--password-file", password,
+	a.Process = harness.StartEndpoint(t, "agent", "--data-dir", t.TempDir(), "--endpoints", m.Client,
+		"--user=root", "--password-file", password,
 		"--node-name=h1", "--node-addr=127.0.0.1", "--log-level=debug", "--etcd-prefixes=/big/", "--http-listen", a.http, "--consul-listen", a.consul,
 		"--etcd-listen", a.etcd, "--dns-listen", a.dns, "--gateway-listen", a.gateway, "--metrics-listen", a.metrics)
 	a.heavy = loginGRPC(t, a.etcd, "heavy")
 	light := loginGRPC(t, a.etcd, "light")
-	lightHTTP, lightConsul := httpUser{"http://" + a.http, "light:secret"}, httpUser{"http://" + a.consul, "light:secret"}
+	lightHTTP, lightConsul := harness.HTTPUser{URL: "http://" + a.http, Token: "light:secret"},
+		harness.HTTPUser{URL: "http://" + a.consul, Token: "light:secret"}
 	limit := a.idleBytes(t, light, lightHTTP) + 128<<20
 	for i := range 10 {
-		lightConsul.must(t, fmt.Sprint("PUT /v1/kv/big/", i), strings.Repeat("x", 500_000))
+		lightConsul.Must(t, fmt.Sprint("PUT /v1/kv/big/", i), strings.Repeat("x", 500_000))
 	}
 	a.addHTTPRoutes(t)
 	a.addConsulRoutes(t)
 	a.addGRPCRoutes(t)
 	a.addOtherListeners(t)
 	probe := func() error {
-		if status, err := a.root.call(t, "POST /v3/auth/status", "{}"); err != nil || !strings.Contains(status, `"enabled":true`) {
+		if status, err := a.root.Call(t, "POST /v3/auth/status", "{}"); err != nil ||
+			!strings.Contains(status, `"enabled":true`) {
 			return fmt.Errorf("authentication is not enabled: %q, %w", status, err)
 		}
 		if err := light.call(t, "etcdserverpb.KV/Put", &pb.PutRequest{Key: []byte("/light/k")}, new(pb.PutResponse)); err != nil {
@@ -95,10 +100,10 @@ func startStalledAgent(t *testing.T) (*stalledAgent, stalledTarget) {
 		if err := light.call(t, "etcdserverpb.KV/Range", &pb.RangeRequest{Key: []byte("/big/1")}, new(pb.RangeResponse)); err != nil {
 			return err
 		}
-		if _, err := lightConsul.call(t, "GET /v1/kv/big/1", ""); err != nil {
+		if _, err := lightConsul.Call(t, "GET /v1/kv/big/1", ""); err != nil {
 			return err
 		}
-		_, err := lightHTTP.call(t, "GET /v1/services/big/instances/i0", "")
+		_, err := lightHTTP.Call(t, "GET /v1/services/big/instances/i0", "")
 		return err
 	}
 	if err := probe(); err != nil {
@@ -109,18 +114,18 @@ func startStalledAgent(t *testing.T) (*stalledAgent, stalledTarget) {
 
 // idleBytes returns the agent's resident memory after it has loaded its catalog and key cache, and
 // before it has built any large response.
-func (a *stalledAgent) idleBytes(t *testing.T, overGRPC grpcUser, overHTTP httpUser) int64 {
-	eventually(t, "the agent has loaded its catalog", func() bool {
-		_, err := overHTTP.call(t, "GET /v1/services", "")
+func (a *stalledAgent) idleBytes(t *testing.T, overGRPC grpcUser, overHTTP harness.HTTPUser) int64 {
+	harness.Eventually(t, "the agent has loaded its catalog", func() bool {
+		_, err := overHTTP.Call(t, "GET /v1/services", "")
 		return err == nil
 	})
-	eventually(t, "the agent answers from its copy", func() bool {
+	harness.Eventually(t, "the agent answers from its copy", func() bool {
 		overGRPC.must(t, "etcdserverpb.KV/Range", &pb.RangeRequest{Key: []byte("/big/1"), Serializable: true, CountOnly: true})
 		return a.metric(t, "muster_agent_etcd_local_reads_total") > 0
 	})
 	var level int64
 	var since time.Time
-	eventually(t, "the agent's memory is steady", func() bool {
+	harness.Eventually(t, "the agent's memory is steady", func() bool {
 		if now := statusBytes(t, a.Cmd.Process.Pid, "VmRSS"); max(now-level, level-now) >= flatGrowth {
 			level, since = now, time.Now()
 		}
@@ -131,7 +136,7 @@ func (a *stalledAgent) idleBytes(t *testing.T, overGRPC grpcUser, overHTTP httpU
 }
 
 func (a *stalledAgent) metric(t *testing.T, name string) int64 {
-	return httpUser{url: "http://" + a.metrics}.metric(t, name)
+	return harness.HTTPUser{URL: "http://" + a.metrics}.Metric(t, name)
 }
 
 func (a *stalledAgent) add(name string, quick bool, stall func(*testing.T) io.Closer) {
@@ -162,23 +167,6 @@ func (a *stalledAgent) addGeneric(port, addr, route string, size int) {
 	a.add(port+" "+route+" (upload)", false, stallHTTP(addr, method, path, a.header(addr, "Content-Length", strconv.Itoa(size+4)), partial))
 }
 
-// loggedRoutes returns "METHOD path" for each route pattern in the agent's log line with the given
-// message.
-func (a *stalledAgent) loggedRoutes(t *testing.T, message string) (routes []string) {
-	logged := regexp.MustCompile(message + `.*patterns="([^"]*)"`).FindStringSubmatch(a.Log())
-	if logged == nil {
-		t.Fatalf("the agent has not logged %q", message)
-	}
-	for pattern := range strings.SplitSeq(regexp.MustCompile(`\{[^}]*\}`).ReplaceAllString(logged[1], "big"), ",") {
-		if strings.Contains(pattern, " ") {
-			routes = append(routes, pattern)
-		} else {
-			routes = append(routes, "GET "+pattern, "POST "+pattern)
-		}
-	}
-	return routes
-}
-
 // port returns the name and address of the agent's listener that serves a path of the member's API.
 // It returns empty strings if the agent does not serve the path.
 func (a *stalledAgent) port(path string) (name, addr string) {
@@ -202,10 +190,11 @@ func (a *stalledAgent) addHTTPRoutes(t *testing.T) {
 		if r.events {
 			name, h = name+" (events)", a.header(addr, "Accept", "text/event-stream")
 		}
-		httpUser{url: "http://" + addr}.requireAccepted(t, method, path+"?"+r.query, h, r.body)
+		harness.HTTPUser{URL: "http://" + addr}.RequireAccepted(t, method, path+"?"+r.query, h, r.body)
 		a.add(name, r.query == "from=1", stallHTTP(addr, method, path+"?"+r.query, h, r.body))
 	}
-	routes := append(servedRoutes(t, a.member, a.root), a.loggedRoutes(t, "mounted HTTP routes")...)
+	routes := append(harness.ServedRoutes(t, a.member, a.root),
+		harness.LoggedRoutes(t, a.Process, "mounted HTTP routes")...)
 	for _, route := range slices.Compact(slices.Sorted(slices.Values(routes))) {
 		_, path, _ := strings.Cut(route, " ")
 		if port, addr := a.port(path); port != "" {
@@ -214,7 +203,7 @@ func (a *stalledAgent) addHTTPRoutes(t *testing.T) {
 	}
 	subscribe := stallHTTP(a.http, "GET", "/v1/topics/live", a.header(a.http, "Accept", "text/event-stream"), "")
 	a.add("http subscribers of new messages", false, withWrites(subscribe, func(t *testing.T) {
-		a.root.must(t, "POST /v1/topics/live", strings.Repeat("x", 500_000))
+		a.root.Must(t, "POST /v1/topics/live", strings.Repeat("x", 500_000))
 	}))
 }
 
@@ -237,26 +226,26 @@ func (a *stalledAgent) addConsulRoutes(t *testing.T) {
 	get := func(target string) func(*testing.T) io.Closer {
 		return stallHTTP(a.consul, "GET", target, a.header(a.consul), "")
 	}
-	user := httpUser{"http://" + a.consul, "heavy:secret"}
+	user := harness.HTTPUser{URL: "http://" + a.consul, Token: "heavy:secret"}
 	for _, target := range []string{"/v1/kv/big?recurse", "/v1/kv/big/0?raw", "/v1/health/service/big?near=_agent", "/v1/catalog/service/big"} {
-		user.requireAccepted(t, "GET", target, a.header(a.consul), "")
+		user.RequireAccepted(t, "GET", target, a.header(a.consul), "")
 		a.add("consul GET "+target, target == "/v1/kv/big?recurse", get(target))
 	}
 	const readTree = `{"KV":{"Verb":"get-tree","Key":"big"}}`
 	for name, body := range map[string]string{
 		"reads": "[" + readTree + "]", "writes": "[" + readTree + `,{"KV":{"Verb":"delete","Key":"big/none"}}]`,
 	} {
-		user.requireAccepted(t, "PUT", "/v1/txn", a.header(a.consul), body)
+		user.RequireAccepted(t, "PUT", "/v1/txn", a.header(a.consul), body)
 		a.add("consul txn that "+name, false, stallHTTP(a.consul, "PUT", "/v1/txn", a.header(a.consul), body))
 	}
-	for _, route := range a.loggedRoutes(t, "mounted Consul routes") {
+	for _, route := range harness.LoggedRoutes(t, a.Process, "mounted Consul routes") {
 		a.addGeneric("consul", a.consul, route, 500_000)
 	}
 	// The function blocking returns a client that sends a Consul blocking query for the given URL.
 	// The query waits for the next change.
 	blocking := func(target string) func(*testing.T) io.Closer {
 		return func(t *testing.T) io.Closer {
-			r, err := user.open(t, "GET", "/v1/kv/?keys&separator=/", a.header(a.consul), "")
+			r, err := user.Open(t, "GET", "/v1/kv/?keys&separator=/", a.header(a.consul), "")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -265,12 +254,13 @@ func (a *stalledAgent) addConsulRoutes(t *testing.T) {
 		}
 	}
 	a.add("consul woken KV queries", false, withWrites(blocking("/v1/kv/big/0?"), func(t *testing.T) {
-		a.root.must(t, "POST /v3/kv/put", `{"key":"YmlnLzA=","value":"`+strings.Repeat("A", 600_000)+`"}`)
+		a.root.Must(t, "POST /v3/kv/put", `{"key":"YmlnLzA=","value":"`+strings.Repeat("A", 600_000)+`"}`)
 	}))
 	changes := 0
 	a.add("consul woken health queries", false, withWrites(blocking("/v1/health/service/big?"), func(t *testing.T) {
 		changes++
-		a.root.must(t, fmt.Sprint("PUT /v1/services/big/instances/new", changes), `{"ttl":86400,"endpoints":[{"addr":"127.0.0.1","port":1}]}`)
+		a.root.Must(t, fmt.Sprint("PUT /v1/services/big/instances/new", changes),
+			`{"ttl":86400,"endpoints":[{"addr":"127.0.0.1","port":1}]}`)
 	}))
 }
 
@@ -280,7 +270,7 @@ func (a *stalledAgent) addGRPCRoutes(t *testing.T) {
 	}
 	fromCopy := &pb.RangeRequest{Key: []byte("/big/"), RangeEnd: []byte("/big0"), Serializable: true}
 	a.add("etcd distinct watches of new events", false, withWrites(a.stallDistinctWatches(), func(t *testing.T) {
-		a.root.must(t, "POST /v3/kv/put", `{"key":"L2xpdmUv","value":"`+strings.Repeat("A", 600_000)+`"}`)
+		a.root.Must(t, "POST /v3/kv/put", `{"key":"L2xpdmUv","value":"`+strings.Repeat("A", 600_000)+`"}`)
 	}))
 	for _, call := range append(largeCalls(), largeCall{method: "etcdserverpb.KV/Range", variant: "copy", request: fromCopy}) {
 		if strings.Contains(call.variant, "ranges") {
@@ -349,8 +339,8 @@ func (a *stalledAgent) addOtherListeners(t *testing.T) {
 	a.add("dns", false, stallAfter(a.dns, strings.Repeat(string(append([]byte{0, byte(len(query))}, query...)), 2000)))
 	// The gateway only forwards bytes, so its clients need a token issued by the member.
 	const bigRange = `{"key":"L2JpZy8=","range_end":"L2JpZzA="}`
-	atMember := http.Header{"Authorization": {loginHTTP(t, a.member, "heavy").token}}
-	httpUser{url: "http://" + a.gateway}.requireAccepted(t, "POST", "/v3/kv/range", atMember, bigRange)
+	atMember := http.Header{"Authorization": {harness.LoginHTTP(t, a.member, "heavy").Token}}
+	harness.HTTPUser{URL: "http://" + a.gateway}.RequireAccepted(t, "POST", "/v3/kv/range", atMember, bigRange)
 	a.add("gateway", false, stallHTTP(a.gateway, "POST", "/v3/kv/range", atMember, bigRange))
 	a.add("metrics", false, stallAfter(a.metrics, strings.Repeat("GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n", 100)))
 	for name, addr := range map[string]string{"http": a.http, "consul": a.consul, "etcd": a.etcd, "metrics": a.metrics} {

@@ -1,4 +1,4 @@
-package e2e
+package overload
 
 import (
 	"bytes"
@@ -23,12 +23,11 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
-	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/core/access"
-	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 func init() {
@@ -99,19 +98,14 @@ func namedRequest(name string, lease uint64, value []byte) proto.Message {
 	return m
 }
 
-// followRequest returns a request that subscribes to a service.
-func followRequest(ns, name string) proto.Message {
-	r := follow.Request{Subscribe: []follow.Subscription{{Topic: follow.Topic{Kind: follow.ServiceTopic, NS: ns, Name: name}}}}
-	return wrapperspb.Bytes(r.Encode()[0])
-}
-
 // startStalledGRPC starts a member for the routes with many waiting calls, or for all others.
 func startStalledGRPC(t *testing.T, waits bool) stalledTarget {
 	password := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(password, []byte("secret"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	m := newMember(t, "stalled", "--initial-root-password-file="+password, "--bcrypt-cost=4", "--unsafe-no-fsync", "--auth-token-ttl=86400")
+	m := harness.NewMember(t, "stalled", "--initial-root-password-file="+password, "--bcrypt-cost=4",
+		"--unsafe-no-fsync", "--auth-token-ttl=86400")
 	startOnSmallHost(t, m, 2*17<<20+256<<20) // the limit below, for the 17 MiB of seedLargeCalls
 	root := loginGRPC(t, m.Client, "root")
 	for _, name := range []string{"heavy", "light"} {
@@ -155,7 +149,7 @@ func startStalledGRPC(t *testing.T, waits bool) stalledTarget {
 		}
 		root.must(t, "etcdserverpb.KV/Put", &pb.PutRequest{Key: []byte(in.Ref().InstanceKey()), Value: in.Encode()})
 	}
-	add(largeCall{method: "musterpb.Registry/Follow", request: followRequest("default", "big")})
+	add(largeCall{method: "musterpb.Registry/Follow", request: harness.FollowRequest("default", "big")})
 	for _, row := range access.Methods() {
 		method := row.Service + "/" + row.Name
 		add(largeCall{method: method, variant: "generic", request: new(emptypb.Empty)})
@@ -224,7 +218,8 @@ func loginGRPC(t *testing.T, addr, name string) grpcUser {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	r, err := pb.NewAuthClient(conn).Authenticate(within(t, waitTimeout), &pb.AuthenticateRequest{Name: name, Password: "secret"})
+	r, err := pb.NewAuthClient(conn).Authenticate(harness.Within(t, harness.WaitTimeout),
+		&pb.AuthenticateRequest{Name: name, Password: "secret"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -232,7 +227,8 @@ func loginGRPC(t *testing.T, addr, name string) grpcUser {
 }
 
 func (u grpcUser) call(t *testing.T, method string, request, reply proto.Message) error {
-	return u.conn.Invoke(metadata.AppendToOutgoingContext(within(t, waitTimeout), "token", u.token), "/"+method, request, reply)
+	return u.conn.Invoke(metadata.AppendToOutgoingContext(harness.Within(t, harness.WaitTimeout), "token", u.token),
+		"/"+method, request, reply)
 }
 
 func (u grpcUser) must(t *testing.T, method string, request proto.Message) {

@@ -1,24 +1,19 @@
-package e2e
+package overload
 
 import (
 	"encoding/base64"
 	"encoding/binary"
-	"encoding/json"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 
-	"google.golang.org/protobuf/encoding/prototext"
-	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 func init() { stalledSuites = append(stalledSuites, stalledSuite{"member-http", startStalledHTTP}) }
@@ -70,20 +65,22 @@ func startStalledHTTP(t *testing.T) stalledTarget {
 	if err := os.WriteFile(password, []byte("secret"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	metrics := freePort(t)
-	m := newMember(t, "stalled", "--initial-root-password-file="+password, "--bcrypt-cost=4", "--unsafe-no-fsync",
+	metrics := harness.FreePort(t)
+	m := harness.NewMember(t, "stalled", "--initial-root-password-file="+password,
+		"--bcrypt-cost=4", "--unsafe-no-fsync",
 		"--log-level=debug", "--enable-pprof", "--listen-metrics-urls=http://"+metrics, "--auth-token-ttl=86400")
 	startOnSmallHost(t, m, 2*22<<20+256<<20) // the limit below, for the 22 MiB of seedLargeAnswers
 	t.Cleanup(http.DefaultClient.CloseIdleConnections)
-	root := loginHTTP(t, m, "root")
-	root.must(t, "POST /v3/auth/user/add", `{"name":"light","password":"secret"}`)
-	root.must(t, "POST /v3/auth/user/grant", `{"user":"light","role":"root"}`)
-	light := loginHTTP(t, m, "light")
+	root := harness.LoginHTTP(t, m, "root")
+	root.Must(t, "POST /v3/auth/user/add", `{"name":"light","password":"secret"}`)
+	root.Must(t, "POST /v3/auth/user/grant", `{"user":"light","role":"root"}`)
+	light := harness.LoginHTTP(t, m, "light")
 	seedLargeAnswers(t, root)
 
-	limit, goroutines := 2*light.metric(t, "etcd_mvcc_db_total_size_in_use_in_bytes")+256<<20, light.metric(t, "go_goroutines")
+	limit, goroutines := 2*light.Metric(t, "etcd_mvcc_db_total_size_in_use_in_bytes")+256<<20,
+		light.Metric(t, "go_goroutines")
 	// Allow some extra goroutines for the probe's connections.
-	idle := func() bool { return light.metric(t, "go_goroutines") < goroutines+50 }
+	idle := func() bool { return light.Metric(t, "go_goroutines") < goroutines+50 }
 	routes := append(stalledHTTPRoutes(t, m, root), stalledRoute{name: "metrics listener", stall: stallHTTP(metrics, "GET", "/metrics", nil, "")})
 	return stalledTarget{pid: m.Cmd.Process.Pid, limit: limit, idle: idle, routes: routes, probe: func() error {
 		for _, r := range [][2]string{
@@ -92,7 +89,7 @@ func startStalledHTTP(t *testing.T) stalledTarget {
 			{"POST /v3/kv/range", `{"key":"L2JpZy8x"}`},
 			{"GET /v1/inspect/keys?prefix=/big/", ""},
 		} {
-			if _, err := light.call(t, r[0], r[1]); err != nil {
+			if _, err := light.Call(t, r[0], r[1]); err != nil {
 				return err
 			}
 		}
@@ -101,10 +98,10 @@ func startStalledHTTP(t *testing.T) stalledTarget {
 }
 
 // seedLargeAnswers stores about 5 MB for each kind of route.
-func seedLargeAnswers(t *testing.T, root httpUser) {
+func seedLargeAnswers(t *testing.T, root harness.HTTPUser) {
 	value, encode := strings.Repeat("x", 500_000), func(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }
 	put := func(key, value string) {
-		root.must(t, "POST /v3/kv/put", fmt.Sprintf(`{"key":%q,"value":%q}`, encode(key), encode(value)))
+		root.Must(t, "POST /v3/kv/put", fmt.Sprintf(`{"key":%q,"value":%q}`, encode(key), encode(value)))
 	}
 	var meta []string
 	for i := range 60 {
@@ -114,19 +111,19 @@ func seedLargeAnswers(t *testing.T, root httpUser) {
 		put("/big/0", value)
 		put(fmt.Sprintf("/big/%d", i), value)
 		put(fmt.Sprintf("/long/%d%s", i, value[:200_000]), "")
-		root.must(t, "POST /v1/topics/big", value)
-		root.must(t, fmt.Sprintf("PUT /v1/services/big/instances/i%d", i),
+		root.Must(t, "POST /v1/topics/big", value)
+		root.Must(t, fmt.Sprintf("PUT /v1/services/big/instances/i%d", i),
 			`{"ttl":86400,"endpoints":[{"addr":"127.0.0.1","port":1}],"meta":{`+strings.Join(meta, ",")+`}}`)
 	}
-	root.must(t, "POST /v1/queues/jobs/items", value)
+	root.Must(t, "POST /v1/queues/jobs/items", value)
 	put("leader/1", value+value)
 }
 
 // stalledHTTPRoutes returns a test case for each largeRequest, and test cases with generic clients
 // for every route that the member serves.
-func stalledHTTPRoutes(t *testing.T, m *Member, user httpUser) (routes []stalledRoute) {
+func stalledHTTPRoutes(t *testing.T, m *harness.Member, user harness.HTTPUser) (routes []stalledRoute) {
 	header := func(pairs ...string) http.Header {
-		h := http.Header{"Authorization": {user.token}}
+		h := http.Header{"Authorization": {user.Token}}
 		for pair := range slices.Chunk(pairs, 2) {
 			h.Set(pair[0], pair[1])
 		}
@@ -142,7 +139,7 @@ func stalledHTTPRoutes(t *testing.T, m *Member, user httpUser) (routes []stalled
 		if r.events {
 			name, h = name+" (events)", header("Accept", "text/event-stream")
 		}
-		user.requireAccepted(t, method, path+"?"+r.query, h, r.body)
+		user.RequireAccepted(t, method, path+"?"+r.query, h, r.body)
 		add(name, r.quick, stallHTTP(m.Client, method, path+"?"+r.query, h, r.body))
 		if strings.HasPrefix(path, "/v3/") {
 			add("WebSocket "+path, false, stallHTTP(m.Client, "GET", path, socket, socketFrame(len(r.body))+r.body))
@@ -153,7 +150,7 @@ func stalledHTTPRoutes(t *testing.T, m *Member, user httpUser) (routes []stalled
 	// them at once.
 	value, events := strings.Repeat("A", 1_000_000), header("Accept", "text/event-stream")
 	// The key is "live/1" in base64.
-	proclaim := func(t *testing.T) { user.must(t, "POST /v3/kv/put", `{"key":"bGl2ZS8x","value":"`+value+`"}`) }
+	proclaim := func(t *testing.T) { user.Must(t, "POST /v3/kv/put", `{"key":"bGl2ZS8x","value":"`+value+`"}`) }
 	for name, stall := range map[string]func(*testing.T) io.Closer{
 		"observers":         stallHTTP(m.Client, "GET", "/v1/elections/live", events, ""),
 		"gateway observers": stallHTTP(m.Client, "POST", "/v3/election/observe", header(), `{"name":"bGl2ZQ=="}`),
@@ -162,11 +159,11 @@ func stalledHTTPRoutes(t *testing.T, m *Member, user httpUser) (routes []stalled
 		add(name+" of new values", false, withWrites(stall, proclaim))
 	}
 	add("subscribers of new messages", false, withWrites(stallHTTP(m.Client, "GET", "/v1/topics/live", events, ""),
-		func(t *testing.T) { user.must(t, "POST /v1/topics/live", value[:500_000]) }))
+		func(t *testing.T) { user.Must(t, "POST /v1/topics/live", value[:500_000]) }))
 
 	partial := `{"value":"` + strings.Repeat("A", 1_000_000)
 	upload := header("Content-Length", strconv.Itoa(len(partial)+4), "Content-Type", "application/x-www-form-urlencoded")
-	for _, route := range servedRoutes(t, m, user) {
+	for _, route := range harness.ServedRoutes(t, m, user) {
 		if method, path, _ := strings.Cut(route, " "); method == "GET" {
 			add(route+" (generic)", false, stallHTTP(m.Client, method, path, header(), ""))
 		} else {
@@ -186,122 +183,4 @@ func stalledHTTPRoutes(t *testing.T, m *Member, user httpUser) (routes []stalled
 // socketFrame returns the header of a WebSocket text frame of n bytes, with a mask of zeros.
 func socketFrame(n int) string {
 	return string(append(binary.BigEndian.AppendUint64([]byte{0x81, 0x80 | 127}, uint64(n)), 0, 0, 0, 0))
-}
-
-// servedRoutes returns "METHOD path" for each pattern of the member's router. It adds the more
-// specific routes listed in the OpenAPI document and in the gateway's service definitions.
-func servedRoutes(t *testing.T, m *Member, user httpUser) []string {
-	routes := map[string]bool{}
-	add := func(method, path string) {
-		path = regexp.MustCompile(`\{[^}]*\}`).ReplaceAllString(strings.TrimSuffix(path, "{$}"), "big")
-		routes[strings.ToUpper(method)+" "+path] = true
-	}
-	logged := regexp.MustCompile(`mounted HTTP routes.*patterns"?[:=]"([^"]*)"`).FindStringSubmatch(m.Log())
-	if logged == nil {
-		t.Fatal("the member has not logged its routes")
-	}
-	for pattern := range strings.SplitSeq(logged[1], ",") {
-		if method, path, ok := strings.Cut(pattern, " "); ok {
-			add(method, path)
-		} else {
-			add("GET", pattern)
-			add("POST", pattern)
-		}
-	}
-	var document struct{ Paths map[string]map[string]any }
-	if err := json.Unmarshal([]byte(user.must(t, "GET /v1/openapi.json", "")), &document); err != nil {
-		t.Fatal(err)
-	}
-	for path, operations := range document.Paths {
-		for method := range operations {
-			add(method, path)
-		}
-	}
-	protoregistry.GlobalFiles.RangeFiles(func(file protoreflect.FileDescriptor) bool {
-		for i := range file.Services().Len() {
-			methods := file.Services().Get(i).Methods()
-			for j := range methods.Len() {
-				for _, path := range regexp.MustCompile(`/v3/[a-z/]+`).FindAllString(prototext.Format(methods.Get(j).Options()), -1) {
-					add("POST", path)
-				}
-			}
-		}
-		return true
-	})
-	for _, required := range []string{"GET /v1/inspect/leases", "POST /v1/queues/big/claim", "POST /v3/kv/put"} {
-		if !routes[required] {
-			t.Fatalf("route %s is missing: the format of a route listing has changed", required)
-		}
-	}
-	return slices.Sorted(maps.Keys(routes))
-}
-
-// httpUser makes a user's requests.
-type httpUser struct{ url, token string }
-
-func loginHTTP(t *testing.T, m *Member, name string) httpUser {
-	user := httpUser{url: m.URL(m.Client)}
-	var answer struct{ Token string }
-	if err := json.Unmarshal([]byte(user.must(t, "POST /v3/auth/authenticate", `{"name":"`+name+`","password":"secret"}`)), &answer); err != nil {
-		t.Fatal(err)
-	}
-	user.token = answer.Token
-	return user
-}
-
-func (u httpUser) open(t *testing.T, method, target string, header http.Header, body string) (*http.Response, error) {
-	q, err := http.NewRequestWithContext(within(t, waitTimeout), method, u.url+target, strings.NewReader(body))
-	if err != nil {
-		return nil, err
-	}
-	q.Header = header
-	r, err := http.DefaultClient.Do(q)
-	if err == nil && r.StatusCode >= http.StatusMultipleChoices {
-		defer r.Body.Close()
-		text, _ := io.ReadAll(r.Body)
-		return nil, fmt.Errorf("%s %s: %s: %s", method, target, r.Status, text)
-	}
-	return r, err
-}
-
-// requireAccepted fails if the member rejects a request, because stalling it would test nothing.
-func (u httpUser) requireAccepted(t *testing.T, method, target string, header http.Header, body string) {
-	t.Helper()
-	r, err := u.open(t, method, target, header, body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.Body.Close()
-}
-
-func (u httpUser) call(t *testing.T, route, body string) (string, error) {
-	method, target, _ := strings.Cut(route, " ")
-	r, err := u.open(t, method, target, http.Header{"Authorization": {u.token}}, body)
-	if err != nil {
-		return "", err
-	}
-	defer r.Body.Close()
-	answer, err := io.ReadAll(r.Body)
-	return string(answer), err
-}
-
-func (u httpUser) must(t *testing.T, route, body string) string {
-	t.Helper()
-	answer, err := u.call(t, route, body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return answer
-}
-
-func (u httpUser) metric(t *testing.T, name string) int64 {
-	line := regexp.MustCompile(`(?m)^` + regexp.QuoteMeta(name) + ` (\S+)`).FindStringSubmatch(u.must(t, "GET /metrics", ""))
-	if line == nil {
-		t.Fatalf("metric %s not found", name)
-	}
-	value, err := strconv.ParseFloat(line[1], 64)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return int64(value)
 }

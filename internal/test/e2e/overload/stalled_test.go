@@ -1,4 +1,4 @@
-package e2e
+package overload
 
 import (
 	"fmt"
@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
@@ -115,7 +116,7 @@ func TestStalledClientsLeaveMemoryBoundedAndOthersServed(t *testing.T) {
 // of twice its objects with pointers, once those reach 32 MiB. 1,000 clients with 100 watchers each
 // bring it to 165 MiB in use, 70 MiB of them with pointers, beside 42 MiB of code. It then takes
 // 165 + 2*70 + 42 = 347 MiB on a large host. The short run stays below those 32 MiB.
-func startOnSmallHost(t *testing.T, m *Member, memory int64) {
+func startOnSmallHost(t *testing.T, m *harness.Member, memory int64) {
 	t.Helper()
 	if os.Getenv(stalledClientsEnv) == "" {
 		m.Start(t)
@@ -145,10 +146,10 @@ func (target stalledTarget) runRoute(t *testing.T, route stalledRoute, clients i
 		t.Logf("the peak includes earlier routes: %v", err)
 	}
 	if target.idle != nil {
-		defer eventually(t, "the work for disconnected clients ends", target.idle)
+		defer harness.Eventually(t, "the work for disconnected clients ends", target.idle)
 	}
 	if route.extra > 0 {
-		defer eventually(t, "the extra memory is returned", func() bool {
+		defer harness.Eventually(t, "the extra memory is returned", func() bool {
 			return statusBytes(t, target.pid, "VmRSS") < target.limit-route.extra-flatGrowth
 		})
 		target.limit += route.extra
@@ -237,7 +238,7 @@ func stallHTTP(addr, method, target string, header http.Header, body string) fun
 func stallAfter(addr string, parts ...string) func(*testing.T) io.Closer {
 	return func(t *testing.T) io.Closer {
 		t.Helper()
-		conn, err := net.DialTimeout("tcp", addr, waitTimeout)
+		conn, err := net.DialTimeout("tcp", addr, harness.WaitTimeout)
 		if err != nil {
 			t.Fatal(err)
 		}

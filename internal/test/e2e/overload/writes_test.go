@@ -1,4 +1,4 @@
-package e2e
+package overload
 
 import (
 	"context"
@@ -6,13 +6,9 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"math/rand/v2"
-	"net/http"
 	"os"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -25,6 +21,7 @@ import (
 
 	"github.com/musterhq/muster/internal/load/h2load"
 	resources "github.com/musterhq/muster/internal/load/process"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk"
 )
@@ -61,19 +58,20 @@ func TestOverloadOfThreeMembersKeepsWritesAndLeases(t *testing.T) {
 
 func runOverload(t *testing.T, members int, crowd crowd) {
 	clients := 10 * crowd.accepted * members
-	c := startCluster(t, members, append(crowd.flags, fmt.Sprint("--max-pending-requests=", crowd.accepted))...)
-	admin := connect(t, c.Endpoints()...)
+	c := harness.StartCluster(t, members, append(crowd.flags, fmt.Sprint("--max-pending-requests=", crowd.accepted))...)
+	admin := harness.Connect(t, c.Endpoints()...)
 	leader := c.Leader(t, admin)
-	term := statusOf(t, admin, leader).RaftTerm
+	term := harness.StatusOf(t, admin, leader).RaftTerm
 	reader := startSlowWatcher(t, leader)
 	bearable := flood(t, c, "f", crowd.accepted/4*members, max(crowd.duration/10, time.Second))
 	tenants := startTenants(t, c, crowd.ttl)
 
 	report := flood(t, c, "f", clients, crowd.duration)
 	began := time.Now()
-	pending, slow := metric(t, leader, "etcd_debugging_mvcc_pending_events_total"), metric(t, leader, "etcd_debugging_mvcc_slow_watcher_total")
-	eventually(t, "a write is acknowledged", func() bool {
-		_, err := admin.Put(within(t, time.Second), "afterwards", "")
+	pending, slow := harness.Metric(t, leader, "etcd_debugging_mvcc_pending_events_total"),
+		harness.Metric(t, leader, "etcd_debugging_mvcc_slow_watcher_total")
+	harness.Eventually(t, "a write is acknowledged", func() bool {
+		_, err := admin.Put(harness.Within(t, time.Second), "afterwards", "")
 		return err == nil
 	})
 	recovered := time.Since(began)
@@ -92,7 +90,7 @@ func runOverload(t *testing.T, members int, crowd crowd) {
 			t.Errorf("%d flood writes failed with %q", n, what)
 		}
 	}
-	st := statusOf(t, admin, leader)
+	st := harness.StatusOf(t, admin, leader)
 	if st.RaftTerm != term || st.Leader != st.Header.MemberId {
 		t.Errorf("the term went from %d to %d, %x leads: leadership was lost", term, st.RaftTerm, st.Leader)
 	}
@@ -100,7 +98,7 @@ func runOverload(t *testing.T, members int, crowd crowd) {
 
 	// Each acknowledged flood write incremented its key's version.
 	var versions int64
-	for _, kv := range get(t, admin, "f", clientv3.WithPrefix()).Kvs {
+	for _, kv := range harness.Get(t, admin, "f", clientv3.WithPrefix()).Kvs {
 		versions += kv.Version
 	}
 	if done, begun := int64(bearable.Done+report.Done), int64(bearable.Begun+report.Begun); versions < done || versions > begun {
@@ -156,7 +154,7 @@ type floodReport struct {
 func (r *floodReport) perSecond(n uint64) float64 { return float64(n) / r.Elapsed.Seconds() }
 
 // flood puts keys under prefix through all members, as fast as they respond.
-func flood(t *testing.T, c *Cluster, prefix string, clients int, d time.Duration) (r floodReport) {
+func flood(t *testing.T, c *harness.Cluster, prefix string, clients int, d time.Duration) (r floodReport) {
 	t.Helper()
 	spec, err := json.Marshal(floodSpec{c.Endpoints(), prefix, clients, d})
 	if err != nil {
@@ -166,12 +164,12 @@ func flood(t *testing.T, c *Cluster, prefix string, clients int, d time.Duration
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := start(t, program.NewOutput(), "", []string{floodEnv + "=" + string(spec)}, self)
+	p := harness.Start(t, program.NewOutput(), "", []string{floodEnv + "=" + string(spec)}, self)
 	if state := p.Wait(t, d+2*time.Minute); !state.Success() {
-		t.Fatalf("load generator: %v: %s", state, tail(p.Log()))
+		t.Fatalf("load generator: %v: %s", state, harness.Tail(p.Log()))
 	}
 	if err := json.Unmarshal([]byte(p.Log()), &r); err != nil {
-		t.Fatalf("cannot parse the load generator's output %q: %v", tail(p.Log()), err)
+		t.Fatalf("cannot parse the load generator's output %q: %v", harness.Tail(p.Log()), err)
 	}
 	return r
 }
@@ -236,10 +234,10 @@ type tenants struct {
 
 const leaseholders, writers = 5, 8
 
-func startTenants(t *testing.T, c *Cluster, ttl time.Duration) *tenants {
+func startTenants(t *testing.T, c *harness.Cluster, ttl time.Duration) *tenants {
 	t.Helper()
 	n := &tenants{}
-	cl, err := sdk.Open(t.Context(), sdk.Config{Endpoints: c.Endpoints(), Timeout: waitTimeout})
+	cl, err := sdk.Open(t.Context(), sdk.Config{Endpoints: c.Endpoints(), Timeout: harness.WaitTimeout})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -333,7 +331,7 @@ func quantiles(d []time.Duration) string {
 func (n *tenants) verify(t *testing.T, cl *clientv3.Client) {
 	t.Helper()
 	there := map[string]bool{}
-	for _, kv := range get(t, cl, "acked/", clientv3.WithPrefix()).Kvs {
+	for _, kv := range harness.Get(t, cl, "acked/", clientv3.WithPrefix()).Kvs {
 		there[string(kv.Key)] = string(kv.Value) == string(kv.Key)
 	}
 	for _, key := range n.mu.acked {
@@ -351,7 +349,8 @@ func (n *tenants) verify(t *testing.T, cl *clientv3.Client) {
 		if s.Err() != nil {
 			t.Errorf("lease %d is lost: %v", i, s.Err())
 		}
-		if kv := get(t, cl, fmt.Sprint("tenant/", i)).Kvs; len(kv) != 1 || kv[0].CreateRevision != n.created[i] {
+		kv := harness.Get(t, cl, fmt.Sprint("tenant/", i)).Kvs
+		if len(kv) != 1 || kv[0].CreateRevision != n.created[i] {
 			t.Errorf("the key of lease %d is %v, want it as created at %d", i, kv, n.created[i])
 		}
 	}
@@ -360,14 +359,14 @@ func (n *tenants) verify(t *testing.T, cl *clientv3.Client) {
 // A slowWatcher watches all flood writes but does not read its stream.
 type slowWatcher struct{ stream pb.Watch_WatchClient }
 
-func startSlowWatcher(t *testing.T, m *Member) *slowWatcher {
+func startSlowWatcher(t *testing.T, m *harness.Member) *slowWatcher {
 	t.Helper()
 	conn, err := grpc.NewClient(m.Client, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64<<20)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	stream, err := pb.NewWatchClient(conn).Watch(watchContext(t))
+	stream, err := pb.NewWatchClient(conn).Watch(harness.WatchContext(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -401,25 +400,4 @@ func (w *slowWatcher) catchUp(t *testing.T, events int64) {
 	if told != events {
 		t.Errorf("got %d events for %d writes", told, events)
 	}
-}
-
-// metric returns the value of one of a member's metrics.
-func metric(t *testing.T, m *Member, name string) float64 {
-	t.Helper()
-	_, after, _ := strings.Cut(metrics(t, m), "\n"+name+" ")
-	v, err := strconv.ParseFloat(firstLine(after), 64)
-	if err != nil {
-		t.Fatalf("%s has no %s: %v", m.Name, name, err)
-	}
-	return v
-}
-
-func metrics(t *testing.T, m *Member) string {
-	t.Helper()
-	r, err := http.Get("http://" + m.Client + "/metrics")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer r.Body.Close()
-	return string(must[[]byte](t)(io.ReadAll(r.Body)))
 }

@@ -1,4 +1,4 @@
-package e2e
+package recipes
 
 import (
 	"context"
@@ -17,6 +17,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
@@ -35,15 +36,15 @@ func TestSessionLocksUnderFaults(t *testing.T) {
 		seed = rand.Uint64()
 	}
 	t.Logf("-recipes-seed=%d", seed)
-	c := startCluster(t, 3)
-	admin := connect(t, c.Endpoints()...)
-	var agents []*agentHost
+	c := harness.StartCluster(t, 3)
+	admin := harness.Connect(t, c.Endpoints()...)
+	var agents []*harness.AgentHost
 	clients := &sessionClients{t: t}
 	for i := range 3 {
 		config := fmt.Sprintf("node: {name: h%d, addr: 10.0.0.%d}\nlease: {ttl: 4s}\nfollow: %s\n", i, i+1, []string{"all", "used"}[i%2])
-		a := newAgentHost(t, t.TempDir(), config)
-		a.start(t, muster, c.Endpoints()...)
-		agents, clients.agents = append(agents, a), append(clients.agents, a.consul)
+		a := harness.NewAgentHost(t, t.TempDir(), config)
+		a.Start(t, harness.Muster, c.Endpoints()...)
+		agents, clients.agents = append(agents, a), append(clients.agents, a.Consul)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	var workers sync.WaitGroup
@@ -51,28 +52,29 @@ func TestSessionLocksUnderFaults(t *testing.T) {
 	defer stop()
 	for i := range 3 * sessionLocks {
 		workers.Go(func() {
-			for rng := rand.New(rand.NewPCG(seed, uint64(i)+2)); ctx.Err() == nil; pause(20 * time.Millisecond) {
+			for rng := rand.New(rand.NewPCG(seed,
+				uint64(i)+2)); ctx.Err() == nil; harness.Pause(20 * time.Millisecond) {
 				clients.takeTurn(ctx, rng, i%sessionLocks)
 			}
 		})
 	}
 
 	n := &nemesis{t: t, rng: rand.New(rand.NewPCG(seed, 1))}
-	agent := func(end func(*agentHost), ms, toMS int) func() {
+	agent := func(end func(*harness.AgentHost), ms, toMS int) func() {
 		return func() {
 			a := agents[n.rng.IntN(len(agents))]
 			end(a)
-			pause(n.between(ms, toMS))
-			a.start(t, muster, c.Endpoints()...)
+			harness.Pause(n.between(ms, toMS))
+			a.Start(t, harness.Muster, c.Endpoints()...)
 		}
 	}
 	faults := []func(){
 		func() { n.kill(c.Leader(t, admin)) },
 		func() { n.kill(c.Members[n.rng.IntN(len(c.Members))]) },
 		func() { n.stop(c.Leader(t, admin)) },
-		agent(func(a *agentHost) { a.Kill() }, 10, 500),
-		agent(func(a *agentHost) { a.Kill() }, 6000, 8000), // long enough for the host to be lost
-		agent(func(a *agentHost) { a.stop(t) }, 10, 500),
+		agent(func(a *harness.AgentHost) { a.Kill() }, 10, 500),
+		agent(func(a *harness.AgentHost) { a.Kill() }, 6000, 8000), // long enough for the host to be lost
+		agent(func(a *harness.AgentHost) { a.Stop(t) }, 10, 500),
 	}
 	injected := 0
 	for until := time.Now().Add(*recipesFor); injected < len(faults) || time.Now().Before(until); injected++ {
@@ -81,23 +83,25 @@ func TestSessionLocksUnderFaults(t *testing.T) {
 		} else {
 			faults[n.rng.IntN(len(faults))]()
 		}
-		pause(n.between(300, 2000))
+		harness.Pause(n.between(300, 2000))
 	}
 	// An abandoned session lasts for twice its TTL, and each election starts that time again. It can
 	// therefore hold a lock throughout a short run.
-	cluster.Eventually(t, minSessionTurns*2*sessionTTL+waitTimeout, 200*time.Millisecond,
+	cluster.Eventually(t, minSessionTurns*2*sessionTTL+harness.WaitTimeout, 200*time.Millisecond,
 		"each lock has had enough turns", clients.haveEnoughTurns)
 	stop()
 	clients.check(admin)
 
-	cluster.Eventually(t, 2*sessionTTL+waitTimeout, 200*time.Millisecond, "all sessions have ended and all keys are free", func() bool {
-		for _, kv := range get(t, admin, "/muster/consul/", clientv3.WithPrefix()).Kvs {
-			if text := string(kv.Key) + string(kv.Value); strings.Contains(text, "session") || strings.Contains(text, "delayed") {
-				return false
+	cluster.Eventually(t, 2*sessionTTL+harness.WaitTimeout, 200*time.Millisecond,
+		"all sessions have ended and all keys are free", func() bool {
+			for _, kv := range harness.Get(t, admin, "/muster/consul/", clientv3.WithPrefix()).Kvs {
+				text := string(kv.Key) + string(kv.Value)
+				if strings.Contains(text, "session") || strings.Contains(text, "delayed") {
+					return false
+				}
 			}
-		}
-		return true
-	})
+			return true
+		})
 	t.Logf("%d faults", injected)
 }
 
@@ -153,7 +157,7 @@ func (c *sessionClients) insist(rng *rand.Rand, method, path string) (status int
 		if status, answer = c.call(rng, method, path, ""); status == http.StatusOK || status == http.StatusNotFound {
 			break
 		}
-		pause(50 * time.Millisecond)
+		harness.Pause(50 * time.Millisecond)
 	}
 	return status, answer
 }
@@ -174,7 +178,7 @@ func (c *sessionClients) takeTurn(ctx context.Context, rng *rand.Rand, lock int)
 			return
 		}
 		if _, answer = c.call(rng, "PUT", "kv/"+key+"?flags=1&acquire="+id, id); answer != "true" {
-			pause(50 * time.Millisecond)
+			harness.Pause(50 * time.Millisecond)
 		}
 	}
 	turn.session, turn.from = id, time.Now()
@@ -245,7 +249,7 @@ func (c *sessionClients) check(admin *clientv3.Client) {
 		}
 		slices.Sort(sums)
 		acknowledged := len(sums)
-		total, _ := strconv.Atoi(string(get(t, admin, fmt.Sprint("counter/", lock)).Kvs[0].Value))
+		total, _ := strconv.Atoi(string(harness.Get(t, admin, fmt.Sprint("counter/", lock)).Kvs[0].Value))
 		if len(slices.Compact(sums)) != acknowledged || total < acknowledged || total > acknowledged+doubtful {
 			t.Errorf("counter %d is %d after %d additions and %d doubtful ones, or two holders wrote one value", lock, total, acknowledged, doubtful)
 		}

@@ -1,4 +1,4 @@
-package e2e
+package recipes
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
@@ -26,8 +27,8 @@ type suspension struct {
 // client may stay suspended while other faults are injected.
 type nemesis struct {
 	t       *testing.T
-	c       *Cluster
-	agent   *clientAgent
+	c       *harness.Cluster
+	agent   *harness.ClientAgent
 	admin   *clientv3.Client
 	clients []*recipeClient
 	rng     *rand.Rand
@@ -57,12 +58,15 @@ func recipeFaults() []fault {
 		{"lease revoked under the holder", (*nemesis).revoke},
 		{"member stopped", func(n *nemesis) { n.stop(n.c.Members[n.rng.IntN(len(n.c.Members))]) }},
 		{"connections stall", func(n *nemesis) { n.stall(cluster.Both) }},
-		{"connections cut", func(n *nemesis) { n.anyClient().wire.Cut(); pause(n.between(20, 200)) }},
+		{"connections cut", func(n *nemesis) { n.anyClient().wire.Cut(); harness.Pause(n.between(20, 200)) }},
 		{"leader stopped", func(n *nemesis) { n.stop(n.c.Leader(n.t, n.admin)) }},
 		{"answers stall, then connections break", func(n *nemesis) { n.stall(cluster.Responses); n.anyClient().wire.Cut() }},
 		{"requests stall", func(n *nemesis) { n.stall(cluster.Requests) }},
-		{"connections half closed", func(n *nemesis) { n.anyClient().wire.HalfClose(); pause(n.between(20, 200)) }},
-		{"agent killed", func(n *nemesis) { n.agent.Kill(); pause(n.between(10, 500)); n.agent.start(n.t) }},
+		{
+			"connections half closed",
+			func(n *nemesis) { n.anyClient().wire.HalfClose(); harness.Pause(n.between(20, 200)) },
+		},
+		{"agent killed", func(n *nemesis) { n.agent.Kill(); harness.Pause(n.between(10, 500)); n.agent.Start(n.t) }},
 		{"member killed", func(n *nemesis) { n.kill(n.c.Members[n.rng.IntN(len(n.c.Members))]) }},
 	}
 }
@@ -89,34 +93,34 @@ func (n *nemesis) injectFaults(until time.Time) {
 		}
 		f.do(n)
 		n.done[f.name]++
-		pause(n.between(50, 300))
+		harness.Pause(n.between(50, 300))
 	}
 	n.pauses.Wait()
 }
 
-func (n *nemesis) kill(m *Member) {
+func (n *nemesis) kill(m *harness.Member) {
 	m.Kill()
-	pause(n.between(10, 500))
+	harness.Pause(n.between(10, 500))
 	m.Start(n.t)
 }
 
-func (n *nemesis) stop(m *Member) {
+func (n *nemesis) stop(m *harness.Member) {
 	m.Pause(n.t)
-	pause(n.between(200, 1500))
+	harness.Pause(n.between(200, 1500))
 	m.Resume(n.t)
 }
 
 func (n *nemesis) stall(d cluster.Direction) {
 	w := n.anyClient().wire
 	w.Stall(d)
-	pause(n.between(200, 2000))
+	harness.Pause(n.between(200, 2000))
 	w.Resume()
 }
 
 // stopClient finds a client that currently holds a resource of some recipe, such as a lock. It
 // suspends that client until its lease expires. Other faults continue meanwhile.
 func (n *nemesis) stopClient() {
-	deadline := time.Now().Add(waitTimeout)
+	deadline := time.Now().Add(harness.WaitTimeout)
 	for time.Now().Before(deadline) {
 		c := n.anyClient()
 		n.mu.Lock()
@@ -131,7 +135,7 @@ func (n *nemesis) stopClient() {
 		// have arrived, a suspended client can no longer release what it holds.
 		if lease := n.frontLease(c.spec.Line); lease == 0 || !strings.Contains(c.Log(), fmt.Sprintf(`"lease":%d`, lease)) {
 			c.Signal(n.t, syscall.SIGCONT)
-			pause(n.between(1, 50))
+			harness.Pause(n.between(1, 50))
 			continue
 		}
 		n.mu.Lock()
@@ -139,7 +143,7 @@ func (n *nemesis) stopClient() {
 		n.mu.Unlock()
 		d := recipeTTL + n.between(300, 3000)
 		n.pauses.Go(func() {
-			pause(d)
+			harness.Pause(d)
 			to := clock()
 			c.Signal(n.t, syscall.SIGCONT)
 			n.mu.Lock()
@@ -149,7 +153,7 @@ func (n *nemesis) stopClient() {
 		})
 		return
 	}
-	n.t.Errorf("no client has held a recipe for %v", waitTimeout)
+	n.t.Errorf("no client has held a recipe for %v", harness.WaitTimeout)
 }
 
 // frontLease returns the lease of the first waiter in a wait queue, or 0 if the queue is empty or
@@ -166,7 +170,7 @@ func (n *nemesis) frontLease(line string) int64 {
 
 // revoke revokes the lease of the first waiter in a wait queue.
 func (n *nemesis) revoke() {
-	ctx, cancel := context.WithTimeout(n.t.Context(), waitTimeout)
+	ctx, cancel := context.WithTimeout(n.t.Context(), harness.WaitTimeout)
 	defer cancel()
 	line := n.anyClient().spec.Line
 	for ctx.Err() == nil {
@@ -179,7 +183,7 @@ func (n *nemesis) revoke() {
 			return
 		}
 	}
-	n.t.Errorf("wait queue %s has been empty for %v", line, waitTimeout)
+	n.t.Errorf("wait queue %s has been empty for %v", line, harness.WaitTimeout)
 }
 
 func (n *nemesis) String() string {

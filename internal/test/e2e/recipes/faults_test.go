@@ -1,4 +1,4 @@
-package e2e
+package recipes
 
 import (
 	"encoding/json"
@@ -12,6 +12,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 var (
@@ -46,13 +48,15 @@ func TestRecipesUnderFaults(t *testing.T) {
 	if *recipesFor > 0 {
 		released = buildReleasedWorker(t)
 	}
-	c := startCluster(t, 3)
-	admin := connect(t, c.Endpoints()...)
+	c := harness.StartCluster(t, 3)
+	admin := harness.Connect(t, c.Endpoints()...)
 	openBank(t, admin)
-	agent := startClientAgent(t, c)
+	agent := harness.StartClientAgent(t, c)
 	clients := startRecipeClients(t, c, agent, released)
 	for _, rc := range clients {
-		eventually(t, rc.spec.Name+" is at work", func() bool { return strings.Contains(rc.Log(), `"event":"wrote"`) })
+		harness.Eventually(t, rc.spec.Name+" is at work", func() bool {
+			return strings.Contains(rc.Log(), `"event":"wrote"`)
+		})
 	}
 	n := &nemesis{t: t, c: c, agent: agent, admin: admin, clients: clients, rng: rand.New(rand.NewPCG(seed, 1)), done: map[string]int{}, revoked: map[int64]bool{}}
 	n.mu.stopped = map[*recipeClient]bool{}
@@ -80,9 +84,9 @@ func TestRecipesUnderFaults(t *testing.T) {
 		requireSettled(t, rc)
 	}
 	count := func(prefix string) int64 {
-		return get(t, admin, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly()).Count
+		return harness.Get(t, admin, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly()).Count
 	}
-	eventually(t, "the wait queues are empty while the sessions are alive", func() bool {
+	harness.Eventually(t, "the wait queues are empty while the sessions are alive", func() bool {
 		standing := count(barrierKey+"/") + count(groupKey+"/")
 		for _, rule := range lineRules {
 			standing += count("line/" + rule.recipe + "/")
@@ -93,8 +97,8 @@ func TestRecipesUnderFaults(t *testing.T) {
 		rc.Signal(t, syscall.SIGTERM)
 	}
 	for _, rc := range clients {
-		if state := rc.Wait(t, settleTime); !state.Success() {
-			t.Errorf("%s ended with %v: %s", rc.spec.Name, state, tail(rc.Log()))
+		if state := rc.Wait(t, harness.SettleTime); !state.Success() {
+			t.Errorf("%s ended with %v: %s", rc.spec.Name, state, harness.Tail(rc.Log()))
 		}
 	}
 	told := readReports(t, clients)
@@ -118,7 +122,7 @@ func TestRecipesUnderFaults(t *testing.T) {
 
 func versionOf(t *testing.T, admin *clientv3.Client, key string) int64 {
 	t.Helper()
-	if kvs := get(t, admin, key).Kvs; len(kvs) > 0 {
+	if kvs := harness.Get(t, admin, key).Kvs; len(kvs) > 0 {
 		return kvs[0].Version
 	}
 	return 0
@@ -127,7 +131,7 @@ func versionOf(t *testing.T, admin *clientv3.Client, key string) int64 {
 // requireSettled waits until each of a client's goroutines has used its recipe once more.
 func requireSettled(t *testing.T, rc *recipeClient) {
 	t.Helper()
-	deadline := time.After(3 * settleTime)
+	deadline := time.After(3 * harness.SettleTime)
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	turns, _ := (&worker{recipeSpec: rc.spec}).activities()
@@ -137,7 +141,8 @@ func requireSettled(t *testing.T, rc *recipeClient) {
 			return
 		}
 		if i := strings.Index(text, `"event":"stuck"`); i >= 0 {
-			t.Fatalf("%s cannot acquire its recipe although the faults have stopped: %s", rc.spec.Name, firstLine(text[i:]))
+			t.Fatalf("%s cannot acquire its recipe although the faults have stopped: %s",
+				rc.spec.Name, harness.FirstLine(text[i:]))
 		}
 		select {
 		case <-tick.C:

@@ -1,4 +1,4 @@
-package e2e
+package recipes
 
 import (
 	"os"
@@ -6,16 +6,18 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
 // When the lock holder dies, the kernel kills only the holder's command. The command's children
 // must be terminated as well.
 func TestKillingLockHolderEndsCommandsChildren(t *testing.T) {
-	c := startCluster(t, 1)
-	p := start(t, program.NewOutput(), t.TempDir(), nil, muster, "ctl", "--endpoints="+strings.Join(c.Endpoints(), ","),
+	c := harness.StartCluster(t, 1)
+	p := harness.Start(t, program.NewOutput(), t.TempDir(), nil, harness.Muster, "ctl",
+		"--endpoints="+strings.Join(c.Endpoints(), ","),
 		"lock", "nightly", "--", "sh", "-c", "sleep 600 & echo pid $! .; wait")
-	p.Await(t, waitTimeout, " .")
+	p.Await(t, harness.WaitTimeout, " .")
 	_, pid, _ := strings.Cut(p.Log(), "pid ")
 	pid, _, _ = strings.Cut(pid, " ")
 	running := func() bool {
@@ -23,7 +25,7 @@ func TestKillingLockHolderEndsCommandsChildren(t *testing.T) {
 		return err == nil && len(command) > 0 // a zombie has an empty command line
 	}
 	// Poll, because the child's command line is briefly empty while it starts.
-	eventually(t, "the command's child to run", running)
+	harness.Eventually(t, "the command's child to run", running)
 	p.Signal(t, syscall.SIGKILL)
-	eventually(t, "the command's child to exit", func() bool { return !running() })
+	harness.Eventually(t, "the command's child to exit", func() bool { return !running() })
 }

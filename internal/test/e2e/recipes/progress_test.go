@@ -1,4 +1,4 @@
-package e2e
+package recipes
 
 import (
 	"fmt"
@@ -8,6 +8,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // progress holds the times at which each shared resource served some client.
@@ -40,7 +42,7 @@ func (p progress) check(t *testing.T, began, ended time.Duration) {
 				longest, from = at-times[i], times[i]
 			}
 		}
-		if longest > waitTimeout {
+		if longest > harness.WaitTimeout {
 			t.Errorf("%s served no client for %v, from %v after the first fault", resource, longest, from-began)
 		}
 		summary = append(summary, fmt.Sprint(resource, " ", longest.Round(time.Millisecond)))
@@ -51,15 +53,17 @@ func (p progress) check(t *testing.T, began, ended time.Duration) {
 // requireNoLeftovers waits until the store has no leases and no keys other than the clients' data.
 func requireNoLeftovers(t *testing.T, admin *clientv3.Client) {
 	t.Helper()
-	for deadline := time.Now().Add(waitTimeout); ; pause(50 * time.Millisecond) {
+	for deadline := time.Now().Add(harness.WaitTimeout); ; harness.Pause(50 * time.Millisecond) {
 		var left []string
-		for _, kv := range get(t, admin, "\x00", clientv3.WithFromKey(), clientv3.WithKeysOnly()).Kvs {
+		for _, kv := range harness.Get(t, admin, "\x00", clientv3.WithFromKey(), clientv3.WithKeysOnly()).Kvs {
 			if !isData(string(kv.Key)) {
 				left = append(left, fmt.Sprintf("key %q with lease %x", kv.Key, kv.Lease))
 			}
 		}
-		for _, l := range must[*clientv3.LeaseLeasesResponse](t)(admin.Leases(within(t, waitTimeout))).Leases {
-			info := must[*clientv3.LeaseTimeToLiveResponse](t)(admin.TimeToLive(within(t, waitTimeout), l.ID))
+		for _, l := range harness.Must[*clientv3.LeaseLeasesResponse](t)(
+			admin.Leases(harness.Within(t, harness.WaitTimeout))).Leases {
+			info := harness.Must[*clientv3.LeaseTimeToLiveResponse](t)(
+				admin.TimeToLive(harness.Within(t, harness.WaitTimeout), l.ID))
 			left = append(left, fmt.Sprintf("lease %x with a TTL of %d s", l.ID, info.GrantedTTL))
 		}
 		if len(left) == 0 {

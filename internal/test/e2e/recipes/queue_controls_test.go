@@ -1,4 +1,4 @@
-package e2e
+package recipes
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
@@ -51,7 +52,7 @@ func (s *steeredQueue) handle(ctx context.Context, item *queue.Item) error {
 
 // produce puts an item, and sometimes cancels or expedites a recent one.
 func (s *steeredQueue) produce(ctx context.Context, q *queue.Queue) {
-	pause(2 * time.Millisecond)
+	harness.Pause(2 * time.Millisecond)
 	ids, err := q.Put(ctx, queue.Message{Delay: time.Duration(rand.IntN(8)/7) * time.Second})
 	if err != nil {
 		return
@@ -80,7 +81,7 @@ func (s *steeredQueue) produce(ctx context.Context, q *queue.Queue) {
 func (s *steeredQueue) pauseBriefly(ctx context.Context, q *queue.Queue) {
 	if q.Pause(ctx, "the test", "") == nil {
 		ids, _ := q.Put(ctx, queue.Message{Priority: 1})
-		pause(rand.N(300 * time.Millisecond))
+		harness.Pause(rand.N(300 * time.Millisecond))
 		s.record(func() {
 			s.pauses++
 			if len(ids) > 0 && s.began[ids[0]] != 0 {
@@ -89,7 +90,7 @@ func (s *steeredQueue) pauseBriefly(ctx context.Context, q *queue.Queue) {
 		})
 	}
 	_, _ = q.Unpause(ctx) // after a failure, the next call ends the pause
-	pause(rand.N(time.Second))
+	harness.Pause(rand.N(time.Second))
 }
 
 // TestQueueControlsUnderFaults cancels items and pauses their queue, while connections and the leader
@@ -99,8 +100,8 @@ func TestQueueControlsUnderFaults(t *testing.T) {
 		t.Skip("run by make recipes-chaos")
 	}
 	t.Parallel()
-	c := startCluster(t, 3)
-	admin := connect(t, c.Endpoints()...)
+	c := harness.StartCluster(t, 3)
+	admin := harness.Connect(t, c.Endpoints()...)
 	s := &steeredQueue{
 		t: t, began: map[string]time.Duration{}, acked: map[string]bool{},
 		canceled: map[string]time.Duration{}, inDoubt: map[string]bool{},
@@ -110,7 +111,8 @@ func TestQueueControlsUnderFaults(t *testing.T) {
 	var wires []*cluster.Proxy
 	open := func() *queue.Queue {
 		wires = append(wires, cluster.StartProxy(t, c.Endpoints()...))
-		client := must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: wires[len(wires)-1].Endpoints}))
+		client := harness.Must[*sdk.Client](t)(sdk.Open(t.Context(),
+			sdk.Config{Endpoints: wires[len(wires)-1].Endpoints}))
 		t.Cleanup(func() { client.Close() })
 		return queue.New(client, "mail", queue.WithMaxAttempts(0))
 	}
@@ -134,14 +136,14 @@ func TestQueueControlsUnderFaults(t *testing.T) {
 		q := open()
 		operators.Go(func() {
 			for operating.Err() == nil {
-				ctx, cancel := context.WithTimeout(t.Context(), settleTime)
+				ctx, cancel := context.WithTimeout(t.Context(), harness.SettleTime)
 				operate(ctx, q)
 				cancel()
 			}
 		})
 	}
 
-	for until := time.Now().Add(*recipesFor); time.Now().Before(until); pause(rand.N(time.Second)) {
+	for until := time.Now().Add(*recipesFor); time.Now().Before(until); harness.Pause(rand.N(time.Second)) {
 		switch wire, fault := wires[rand.IntN(len(wires))], rand.IntN(8); {
 		case fault == 0:
 			leader := c.Leader(t, admin)
@@ -149,11 +151,11 @@ func TestQueueControlsUnderFaults(t *testing.T) {
 			leader.Start(t)
 		case fault == 1: // for long enough to end a session
 			wire.Disconnect()
-			pause(recipeTTL + time.Second)
+			harness.Pause(recipeTTL + time.Second)
 			wire.Connect()
 		default:
 			wire.Stall([]cluster.Direction{cluster.Requests, cluster.Responses}[fault%2])
-			pause(rand.N(500 * time.Millisecond))
+			harness.Pause(rand.N(500 * time.Millisecond))
 			wire.Cut()
 			wire.Resume()
 		}
@@ -162,7 +164,7 @@ func TestQueueControlsUnderFaults(t *testing.T) {
 	operators.Wait()
 
 	q := open()
-	eventually(t, "the queue is drained", func() bool {
+	harness.Eventually(t, "the queue is drained", func() bool {
 		_, unpauseErr := q.Unpause(t.Context())
 		stats, err := q.Stats(t.Context())
 		return unpauseErr == nil && err == nil && stats.Ready+stats.Working+stats.Delayed == 0
@@ -198,7 +200,7 @@ func watchClaims(t *testing.T, admin *clientv3.Client) (stop func() int) {
 		t.Error("the history of the queue is incomplete")
 	})
 	return func() int {
-		must[*clientv3.PutResponse](t)(admin.Put(t.Context(), last, ""))
+		harness.Must[*clientv3.PutResponse](t)(admin.Put(t.Context(), last, ""))
 		watching.Wait()
 		return claims
 	}

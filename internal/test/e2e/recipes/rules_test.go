@@ -1,4 +1,4 @@
-package e2e
+package recipes
 
 import (
 	"fmt"
@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // A lineRule describes the guarantees of a recipe's wait queue.
@@ -98,7 +100,7 @@ func (r *recipeReports) checkOverlaps(t *testing.T, n *nemesis) {
 // checkSums compares the counter with the acknowledged increments.
 func (r *recipeReports) checkSums(t *testing.T, cl *clientv3.Client) {
 	t.Helper()
-	value := string(get(t, cl, counterKey).Kvs[0].Value)
+	value := string(harness.Get(t, cl, counterKey).Kvs[0].Value)
 	sum, err := strconv.Atoi(value)
 	if err != nil || sum < len(r.sums) || sum > len(r.sums)+r.doubtful {
 		t.Errorf("the counter is %s after %d additions and %d with an unknown outcome", value, len(r.sums), r.doubtful)
@@ -111,13 +113,13 @@ func (r *recipeReports) checkSums(t *testing.T, cl *clientv3.Client) {
 
 // checkHistory replays the store's history. Each guarded write must come from a current holder, and
 // the double barrier must open only when enough participants are waiting at the same time.
-func checkHistory(t *testing.T, c *Cluster, cl *clientv3.Client) (writes, parties int) {
+func checkHistory(t *testing.T, c *harness.Cluster, cl *clientv3.Client) (writes, parties int) {
 	t.Helper()
-	end := put(t, cl, "the end", "").Header.Revision
+	end := harness.Put(t, cl, "the end", "").Header.Revision
 	lines := map[string]map[string]int64{} // create revisions of existing keys, by queue
 	last := map[string]int64{}             // token of the last guarded write, by queue
 	gathered := barrierHistory{stood: map[int64][]int64{}}
-	for r := range cl.Watch(watchContext(t), "\x00", clientv3.WithFromKey(), clientv3.WithRev(1)) {
+	for r := range cl.Watch(harness.WatchContext(t), "\x00", clientv3.WithFromKey(), clientv3.WithRev(1)) {
 		if err := r.Err(); err != nil {
 			t.Fatal(err)
 		}

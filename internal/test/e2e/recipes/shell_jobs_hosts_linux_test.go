@@ -1,4 +1,4 @@
-package e2e
+package recipes
 
 import (
 	"cmp"
@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
@@ -92,7 +93,7 @@ func (s *shellChaos) startJobs() {
 
 func openForTest(t *testing.T, path string, flags int) *os.File {
 	t.Helper()
-	f := must[*os.File](t)(os.OpenFile(path, os.O_RDWR|flags, 0o600))
+	f := harness.Must[*os.File](t)(os.OpenFile(path, os.O_RDWR|flags, 0o600))
 	t.Cleanup(func() { f.Close() })
 	return f
 }
@@ -156,14 +157,16 @@ type shellJob struct {
 // A shellLine is a line of a job's log. The value is the item or message, or else "-".
 type shellLine struct{ host, run, value, event, at string }
 
-func (j *shellJob) output(t *testing.T) string { return tail(string(read(t, j.out.Name()))) }
+func (j *shellJob) output(t *testing.T) string {
+	return harness.Tail(string(harness.Read(t, j.out.Name())))
+}
 
 func (j *shellJob) readLog(t *testing.T) []shellLine {
-	lines := strings.Split(j.partial+string(must[[]byte](t)(io.ReadAll(j.log))), "\n")
+	lines := strings.Split(j.partial+string(harness.Must[[]byte](t)(io.ReadAll(j.log))), "\n")
 	j.partial = lines[len(lines)-1]
 	for _, text := range lines[:len(lines)-1] {
 		var l shellLine
-		must[int](t)(fmt.Sscan(text, &l.host, &l.run, &l.value, &l.event, &l.at))
+		harness.Must[int](t)(fmt.Sscan(text, &l.host, &l.run, &l.value, &l.event, &l.at))
 		j.lines = append(j.lines, l)
 	}
 	return j.lines
@@ -182,7 +185,7 @@ func countCompleted(lines []shellLine) int {
 
 // checkLog checks that no run continued after its successor began, and that a run was interrupted.
 func (j *shellJob) checkLog(t *testing.T) {
-	requireNoTrace(t, j.name, string(read(t, j.out.Name())))
+	harness.RequireNoTrace(t, j.name, string(harness.Read(t, j.out.Name())))
 	latest, seen, interrupted := map[string]shellLine{}, map[string]bool{}, 0
 	for _, l := range j.readLog(t) {
 		switch before := latest[l.value]; {

@@ -1,4 +1,4 @@
-package e2e
+package recipes
 
 import (
 	"cmp"
@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 )
@@ -89,7 +90,8 @@ func (s *shellChaos) await(what string, cond func(j *shellJob, all, recent []she
 	for _, j := range s.jobs {
 		pending[j] = len(j.readLog(s.t))
 	}
-	for began := time.Now(); len(pending) > 0 && time.Since(began) < 2*waitTimeout; time.Sleep(100 * time.Millisecond) {
+	for began := time.Now(); len(pending) > 0 &&
+		time.Since(began) < 2*harness.WaitTimeout; time.Sleep(100 * time.Millisecond) {
 		maps.DeleteFunc(pending, func(j *shellJob, from int) bool {
 			all := j.readLog(s.t)
 			return cond(j, all, all[from:])
@@ -112,12 +114,13 @@ func (s *shellChaos) startTurnover() {
 }
 
 func (s *shellChaos) killLeader() {
-	admin := must[*sdk.Client](s.t)(sdk.Open(s.t.Context(), s.p.Config()))
+	admin := harness.Must[*sdk.Client](s.t)(sdk.Open(s.t.Context(), s.p.Config()))
 	defer admin.Close()
 	s.startTurnover()
-	eventually(s.t, "a member leads", func() bool {
+	harness.Eventually(s.t, "a member leads", func() bool {
 		for _, m := range s.p.Members() {
-			if st, err := admin.Status(within(s.t, time.Second), m.URL()); err == nil && st.Leader == st.Header.MemberID {
+			st, err := admin.Status(harness.Within(s.t, time.Second), m.URL())
+			if err == nil && st.Leader == st.Header.MemberID {
 				m.Kill()
 				m.Start()
 				return true

@@ -1,4 +1,4 @@
-package e2e
+package recipes
 
 import (
 	"cmp"
@@ -18,6 +18,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
@@ -52,7 +53,7 @@ func runConsumer() error {
 	fmt.Println("started", os.Getpid())
 	return topic.New(c, "orders").Consume(ctx, "billing", func(ctx context.Context, m topic.Message) error {
 		from := clock()
-		pause(rand.N(time.Millisecond))
+		harness.Pause(rand.N(time.Millisecond))
 		to := clock()
 		_, err := fmt.Printf(handlingFormat, m.Seq, m.Value, from, to, ctx.Err() == nil)
 		return err
@@ -61,16 +62,18 @@ func runConsumer() error {
 
 // A consumerReplica is a process that calls Consume. Its output spans its restarts.
 type consumerReplica struct {
-	*process
+	*harness.Process
 	out  *program.Output
 	wire *cluster.Proxy
 }
 
 func (r *consumerReplica) start(t *testing.T) {
 	env := []string{consumerEnv + "=1", "MUSTER_ENDPOINTS=" + strings.Join(r.wire.Endpoints, ",")}
-	r.process = start(t, r.out, "", env, must[string](t)(os.Executable()))
+	r.Process = harness.Start(t, r.out, "", env, harness.Must[string](t)(os.Executable()))
 	started := fmt.Sprintln("started", r.Cmd.Process.Pid)
-	eventually(t, "the replica handles signals", func() bool { return strings.Contains(r.out.String(), started) })
+	harness.Eventually(t, "the replica handles signals", func() bool {
+		return strings.Contains(r.out.String(), started)
+	})
 }
 
 // latest returns the last message that the replica has handled, or a zero value.
@@ -93,7 +96,7 @@ func parseHandling(line string) (h handling, ok bool) {
 func awaitActive(t *testing.T, replicas []*consumerReplica) *consumerReplica {
 	t.Helper()
 	now, i := clock(), -1
-	cluster.Eventually(t, settleTime, 50*time.Millisecond, "a replica handles a message", func() bool {
+	cluster.Eventually(t, harness.SettleTime, 50*time.Millisecond, "a replica handles a message", func() bool {
 		i = slices.IndexFunc(replicas, func(r *consumerReplica) bool { return r.latest().from > now })
 		return i >= 0
 	})
@@ -104,8 +107,8 @@ func awaitActive(t *testing.T, replicas []*consumerReplica) *consumerReplica {
 // Consume, each time until another has taken over.
 func TestConsumersUnderFaults(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3)
-	admin := connect(t, c.Endpoints()...)
+	c := harness.StartCluster(t, 3)
+	admin := harness.Connect(t, c.Endpoints()...)
 	var replicas []*consumerReplica
 	for i := range 3 {
 		r := &consumerReplica{out: program.NewOutput(), wire: cluster.StartProxy(t, c.Endpoints()...)}
@@ -113,7 +116,7 @@ func TestConsumersUnderFaults(t *testing.T) {
 		replicas = append(replicas, r)
 		t.Cleanup(func() {
 			if t.Failed() {
-				t.Logf("last output of replica %d:\n%s", i, tail(r.out.String()))
+				t.Logf("last output of replica %d:\n%s", i, harness.Tail(r.out.String()))
 			}
 		})
 	}
@@ -152,10 +155,10 @@ func TestConsumersUnderFaults(t *testing.T) {
 	}
 
 	last := stopPublishing()
-	eventually(t, "the cursor reaches the last message", func() bool { return cursor.seq.Load() == last })
+	harness.Eventually(t, "the cursor reaches the last message", func() bool { return cursor.seq.Load() == last })
 	for _, r := range replicas {
 		r.Signal(t, syscall.SIGTERM)
-		if state := r.Wait(t, settleTime); !state.Success() {
+		if state := r.Wait(t, harness.SettleTime); !state.Success() {
 			t.Errorf("a replica ended with %v", state)
 		}
 	}
@@ -165,8 +168,8 @@ func TestConsumersUnderFaults(t *testing.T) {
 
 // publishNumbers publishes messages whose values are their sequence numbers. The function that it
 // returns stops that, and returns the last number.
-func publishNumbers(t *testing.T, c *Cluster) (stop func() int64) {
-	client := must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: c.Endpoints()}))
+func publishNumbers(t *testing.T, c *harness.Cluster) (stop func() int64) {
+	client := harness.Must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: c.Endpoints()}))
 	var last int64
 	var stopped atomic.Bool
 	var publishing sync.WaitGroup
@@ -178,7 +181,7 @@ func publishNumbers(t *testing.T, c *Cluster) (stop func() int64) {
 			for i := range 1 + rand.Int64N(4) {
 				values = append(values, strconv.AppendInt(nil, last+1+i, 10))
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), settleTime)
+			ctx, cancel := context.WithTimeout(t.Context(), harness.SettleTime)
 			seq, err := orders.Publish(ctx, values...)
 			cancel()
 			if err != nil {
@@ -186,7 +189,7 @@ func publishNumbers(t *testing.T, c *Cluster) (stop func() int64) {
 				return
 			}
 			last = seq
-			pause(20 * time.Millisecond)
+			harness.Pause(20 * time.Millisecond)
 		}
 	})
 	stop = func() int64 {
@@ -279,8 +282,8 @@ func TestReleasedSubscribersReadNewCursors(t *testing.T) {
 		t.Skip("run by make recipes-chaos")
 	}
 	old := prereq.LastReleaseBinary(t)
-	endpoint := startCluster(t, 1).Endpoints()[0]
-	client := must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{endpoint}}))
+	endpoint := harness.StartCluster(t, 1).Endpoints()[0]
+	client := harness.Must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{endpoint}}))
 	defer client.Close()
 
 	// consume runs Consume until it has created the cursor and handled the given message.
@@ -296,8 +299,9 @@ func TestReleasedSubscribersReadNewCursors(t *testing.T) {
 				return ctx.Err()
 			}, topic.WithGracePeriod(0), topic.WithErrorHandler(func(error) {}))
 		}()
-		eventually(t, "the cursor is saved", func() bool {
-			return strings.Contains(mustCtl(t, endpoint, "get", "orders/cursors/"+cursor), fmt.Sprintf("\n%d ", until))
+		harness.Eventually(t, "the cursor is saved", func() bool {
+			return strings.Contains(harness.MustCtl(t, endpoint, "get", "orders/cursors/"+cursor),
+				fmt.Sprintf("\n%d ", until))
 		})
 		cancel()
 		if err := <-done; err != nil {
@@ -306,27 +310,27 @@ func TestReleasedSubscribersReadNewCursors(t *testing.T) {
 	}
 	expect := func(cursor, want, warning string) {
 		t.Helper()
-		r := runProgram(t, nil, "", old,
+		r := harness.RunProgram(t, nil, "", old,
 			"ctl", "--endpoints", endpoint, "topic", "subscribe", "orders", "--cursor", cursor, "--count=1")
-		warned := strings.Contains(r.stderr, warning) && (warning != "" || r.stderr == "")
-		if r.code != 0 || r.stdout != want+"\n" || !warned {
+		warned := strings.Contains(r.Stderr, warning) && (warning != "" || r.Stderr == "")
+		if r.Code != 0 || r.Stdout != want+"\n" || !warned {
 			t.Errorf("cursor %s: got %+v, want %q and the warning %q", cursor, r, want, warning)
 		}
 	}
 
 	consume("empty", 0)
 	consume("overtaken", 0)
-	mustCtl(t, endpoint, "topic", "publish", "orders", "a", "b", "c", "d")
+	harness.MustCtl(t, endpoint, "topic", "publish", "orders", "a", "b", "c", "d")
 	expect("empty", "a", "")
 	consume("moved", 3)
 	expect("moved", "d", "")
 
-	mustCtl(t, endpoint, "topic", "trim", "orders", "--keep=2")
+	harness.MustCtl(t, endpoint, "topic", "trim", "orders", "--keep=2")
 	consume("trimmed", 2)
 	consume("compacted", 2)
 	expect("trimmed", "c", "")
-	written := must[sdk.PutResult](t)(client.Put(t.Context(), "x", nil))
-	mustCtl(t, endpoint, "compaction", fmt.Sprint(written.Header.Revision))
+	written := harness.Must[sdk.PutResult](t)(client.Put(t.Context(), "x", nil))
+	harness.MustCtl(t, endpoint, "compaction", fmt.Sprint(written.Header.Revision))
 	expect("compacted", "c", "")
 	expect("overtaken", "c", "2 messages")
 }

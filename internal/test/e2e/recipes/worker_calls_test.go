@@ -1,4 +1,4 @@
-package e2e
+package recipes
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/recipes/queue"
@@ -98,7 +99,7 @@ func (w *worker) pool() turn {
 		left.Store(int64(len(ids)))
 		err = queue.Work(working, q, 3, func(ctx context.Context, item *queue.Item) error {
 			w.report(recipeEvent{Event: "claimed", Who: who, At: clock(), Item: item.ID})
-			pause(rand.N(20 * time.Millisecond))
+			harness.Pause(rand.N(20 * time.Millisecond))
 			switch rand.IntN(10) {
 			case 0:
 				panic("the handler crashed")

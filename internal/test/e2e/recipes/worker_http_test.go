@@ -1,4 +1,4 @@
-package e2e
+package recipes
 
 import (
 	"bufio"
@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -81,7 +82,7 @@ func (w *worker) post(ctx context.Context, path, body string) (a httpAnswer, err
 // finish repeats a request that releases a lock, permit or item, until the request succeeds or the
 // worker is no longer the holder.
 func (w *worker) finish(method, path string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), settleTime)
+	ctx, cancel := context.WithTimeout(context.Background(), harness.SettleTime)
 	defer cancel()
 	for {
 		r, err := w.request(ctx, method, path, "", false)
@@ -91,7 +92,7 @@ func (w *worker) finish(method, path string) error {
 		if errors.Is(err, errHoldGone) || ctx.Err() != nil {
 			return err
 		}
-		pause(20 * time.Millisecond)
+		harness.Pause(20 * time.Millisecond)
 	}
 }
 
@@ -210,7 +211,7 @@ func (w *worker) jobHTTP() turn {
 		called := clock()
 		// Once the faults have stopped, the put must not be canceled. Only the claim request below
 		// may be abandoned.
-		putting := either(w.calm.Err() == nil, ctx, context.WithoutCancel(ctx))
+		putting := harness.Either(w.calm.Err() == nil, ctx, context.WithoutCancel(ctx))
 		a, err := w.post(putting, path+"/items", fmt.Sprintf("%s-%d", who, n))
 		if err != nil {
 			return err
@@ -229,7 +230,9 @@ func (w *worker) jobHTTP() turn {
 			return w.finish(http.MethodPost, item+"/nack?max_attempts=0&lease="+a.Lease)
 		}
 		err = w.finish(http.MethodPost, item+"/ack?lease="+a.Lease)
-		w.report(recipeEvent{Event: either(err == nil, "done", "perhaps done"), Who: who, At: clock(), Item: a.ID})
+		w.report(recipeEvent{
+			Event: harness.Either(err == nil, "done", "perhaps done"), Who: who, At: clock(), Item: a.ID,
+		})
 		return err
 	}
 }
@@ -242,7 +245,7 @@ func (w *worker) publishHTTP() turn {
 		a, err := w.post(ctx, httpPath("topic", topicKey), value)
 		if err == nil {
 			w.report(recipeEvent{Event: "published", Who: who, At: clock(), Token: a.Seq, Item: value})
-			pause(rand.N(20 * time.Millisecond))
+			harness.Pause(rand.N(20 * time.Millisecond))
 		}
 		return err
 	}
@@ -275,6 +278,6 @@ func (w *worker) listenHTTP(ctx context.Context) {
 	}
 	for ctx.Err() == nil {
 		subscribe()
-		pause(5 * time.Millisecond)
+		harness.Pause(5 * time.Millisecond)
 	}
 }

@@ -1,4 +1,4 @@
-package e2e
+package recipes
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/sdk"
 )
@@ -15,7 +16,7 @@ import (
 // startPatientWaiters starts goroutines that call lock.Do. Their TTL is longer than the test, so
 // they keep their places in the wait queue while members and the agent fail. The returned function
 // stops the goroutines.
-func startPatientWaiters(t *testing.T, c *Cluster, agent *clientAgent) func() {
+func startPatientWaiters(t *testing.T, c *harness.Cluster, agent *harness.ClientAgent) func() {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	var inside, turns atomic.Int32
@@ -25,7 +26,7 @@ func startPatientWaiters(t *testing.T, c *Cluster, agent *clientAgent) func() {
 			t.Error("two patient waiters hold the lock")
 		}
 		turns.Add(1)
-		pause(50 * time.Millisecond)
+		harness.Pause(50 * time.Millisecond)
 		if err := l.Verify(held); errors.Is(err, lock.ErrNotHeld) {
 			t.Errorf("a patient waiter lost its lock: %v", err)
 		}
@@ -33,8 +34,8 @@ func startPatientWaiters(t *testing.T, c *Cluster, agent *clientAgent) func() {
 	}
 	var waiters sync.WaitGroup
 	stop := func() { cancel(); waiters.Wait() }
-	for _, endpoints := range [][]string{c.Endpoints(), {agent.etcd}} {
-		client := must[*sdk.Client](t)(sdk.Open(ctx, sdk.Config{Endpoints: endpoints}))
+	for _, endpoints := range [][]string{c.Endpoints(), {agent.Etcd}} {
+		client := harness.Must[*sdk.Client](t)(sdk.Open(ctx, sdk.Config{Endpoints: endpoints}))
 		t.Cleanup(func() { stop(); client.Close() })
 		for range 2 {
 			waiters.Go(func() {
@@ -49,7 +50,7 @@ func startPatientWaiters(t *testing.T, c *Cluster, agent *clientAgent) func() {
 	}
 	return func() {
 		before := turns.Load()
-		eventually(t, "the patient waiters take turns", func() bool { return turns.Load() >= before+4 })
+		harness.Eventually(t, "the patient waiters take turns", func() bool { return turns.Load() >= before+4 })
 		stop()
 	}
 }

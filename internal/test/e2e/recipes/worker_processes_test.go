@@ -1,4 +1,4 @@
-package e2e
+package recipes
 
 import (
 	"encoding/json"
@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
@@ -17,44 +18,22 @@ import (
 type recipeClient struct {
 	spec recipeSpec
 	wire *cluster.Proxy
-	*process
-}
-
-// clientAgent is an agent that serves etcd's API and HTTP. It keeps its addresses across restarts.
-type clientAgent struct {
-	etcd, http string
-	args       []string
-	*process
-}
-
-func startClientAgent(t *testing.T, c *Cluster) *clientAgent {
-	t.Helper()
-	a := &clientAgent{etcd: freePort(t), http: freePort(t)}
-	a.args = []string{
-		"agent", "--data-dir", t.TempDir(), "--endpoints", strings.Join(c.Endpoints(), ","),
-		"--host-record=false", // the test requires that no key or lease is left in the store
-		"--etcd-listen", a.etcd, "--http-listen", a.http,
-	}
-	a.start(t)
-	return a
-}
-
-func (a *clientAgent) start(t *testing.T) {
-	t.Helper()
-	a.process = startEndpoint(t, a.args...)
+	*harness.Process
 }
 
 // startRecipeClients starts the workers. The argument "released" is the path of the worker program
 // from the last release. It is empty in a short run. A short run also tests fewer combinations of
 // worker style, recipe and connection (direct or through the agent).
-func startRecipeClients(t *testing.T, c *Cluster, agent *clientAgent, released string) (clients []*recipeClient) {
+func startRecipeClients(
+	t *testing.T, c *harness.Cluster, agent *harness.ClientAgent, released string,
+) (clients []*recipeClient) {
 	t.Helper()
-	self := must[string](t)(os.Executable())
+	self := harness.Must[string](t)(os.Executable())
 	add := func(binary, kind, style, recipe string, throughAgent bool) {
 		spec := recipeSpec{Line: "line/" + recipe, Recipe: recipe, TTL: recipeTTL, Style: style}
 		var w *cluster.Proxy
 		if throughAgent {
-			w = cluster.StartProxy(t, agent.etcd, agent.http)
+			w = cluster.StartProxy(t, agent.Etcd, agent.HTTP)
 			spec.Endpoints, spec.HTTP, kind = w.Endpoints[:1], w.Endpoints[1:], kind+"-agent"
 		} else {
 			w = cluster.StartProxy(t, c.Endpoints()...)
@@ -95,14 +74,14 @@ func startRecipeClient(t *testing.T, binary string, spec recipeSpec, w *cluster.
 	out := program.NewOutput()
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("last output of %s:\n%s", spec.Name, tail(out.String()))
+			t.Logf("last output of %s:\n%s", spec.Name, harness.Tail(out.String()))
 		}
 	})
 	env := []string{
-		recipeWorkerEnv + "=" + string(must[[]byte](t)(json.Marshal(spec))),
+		recipeWorkerEnv + "=" + string(harness.Must[[]byte](t)(json.Marshal(spec))),
 		"MUSTER_ENDPOINTS=" + strings.Join(spec.Endpoints, ","),
 	}
-	return &recipeClient{spec, w, start(t, out, "", env, binary)}
+	return &recipeClient{spec, w, harness.Start(t, out, "", env, binary)}
 }
 
 // buildReleasedWorker compiles this package's tests from the sources of the last release, and
@@ -110,7 +89,7 @@ func startRecipeClient(t *testing.T, binary string, spec recipeSpec, w *cluster.
 // recipeWorkerEnv, that program acts as a worker that uses the released SDK and recipes.
 func buildReleasedWorker(t *testing.T) string {
 	t.Helper()
-	binary, source := filepath.Join(t.TempDir(), "released-worker"), releaseSource(t)
+	binary, source := filepath.Join(t.TempDir(), "released-worker"), harness.ReleaseSource(t)
 	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off",
 		"-trimpath", "-buildvcs=false", "-o", binary, "./internal/test/e2e")
 	cmd.Dir, cmd.Env = source, append(os.Environ(), "CGO_ENABLED=0")

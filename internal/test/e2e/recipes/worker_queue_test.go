@@ -1,4 +1,4 @@
-package e2e
+package recipes
 
 import (
 	"bytes"
@@ -13,6 +13,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
@@ -68,7 +69,7 @@ func (w *worker) job() turn {
 			return err
 		}
 		w.report(recipeEvent{Event: "claimed", Who: who, At: clock(), Item: item.ID})
-		settling, cancel := context.WithTimeout(context.Background(), settleTime)
+		settling, cancel := context.WithTimeout(context.Background(), harness.SettleTime)
 		defer cancel()
 		if rand.IntN(10) == 0 {
 			return item.Nack(settling, 0, "another's turn")
@@ -97,7 +98,7 @@ func (w *worker) publish() turn {
 		seq, err := to.Publish(ctx, []byte(value))
 		if err == nil {
 			w.report(recipeEvent{Event: "published", Who: who, At: clock(), Token: seq, Item: value})
-			pause(time.Duration(rand.IntN(20)) * time.Millisecond)
+			harness.Pause(time.Duration(rand.IntN(20)) * time.Millisecond)
 		}
 		return err
 	}
@@ -122,7 +123,7 @@ func (w *worker) listen(ctx context.Context) {
 			last = m
 		}
 		cancel()
-		pause(5 * time.Millisecond)
+		harness.Pause(5 * time.Millisecond)
 	}
 }
 
@@ -164,7 +165,7 @@ func (r *workReports) add(t *testing.T, e recipeEvent) {
 
 // drain completes the remaining items after all clients have exited. It also revokes long-lived
 // leases, so that the test need not wait for them to expire.
-func drain(t *testing.T, c *Cluster, admin *clientv3.Client) (done []string) {
+func drain(t *testing.T, c *harness.Cluster, admin *clientv3.Client) (done []string) {
 	t.Helper()
 	client, err := sdk.Open(t.Context(), sdk.Config{Endpoints: c.Endpoints()})
 	if err != nil {
@@ -183,7 +184,7 @@ func drain(t *testing.T, c *Cluster, admin *clientv3.Client) (done []string) {
 	defer consumer.Close()
 	backlog, _ := workQueue(client).Stats(t.Context()) // only logged
 	defer func() { t.Logf("the test completed %d items of %+v", len(done), backlog) }()
-	eventually(t, "all queued items are done", func() bool {
+	harness.Eventually(t, "all queued items are done", func() bool {
 		some, err := consumer.TryClaim(t.Context(), 30)
 		if err != nil {
 			t.Fatal(err)
@@ -222,9 +223,9 @@ func (r *workReports) check(t *testing.T, admin *clientv3.Client) {
 			t.Errorf("item %s was claimed %v early", id, due-at)
 		}
 	}
-	end := put(t, admin, "work/end", "").Header.Revision
+	end := harness.Put(t, admin, "work/end", "").Header.Revision
 	values, gone := map[string]string{}, map[string]bool{}
-	for w := range admin.Watch(watchContext(t), "work/", clientv3.WithPrefix(), clientv3.WithRev(1)) {
+	for w := range admin.Watch(harness.WatchContext(t), "work/", clientv3.WithPrefix(), clientv3.WithRev(1)) {
 		if err := w.Err(); err != nil {
 			t.Fatal(err)
 		}

@@ -1,4 +1,4 @@
-package e2e
+package recipes
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/recipes/rwlock"
@@ -68,8 +69,6 @@ const (
 	workersPerProcess = 2
 	// recipePermits is the semaphore's capacity.
 	recipePermits = 2
-	// settleTime bounds every wait once faults have stopped.
-	settleTime = 60 * time.Second
 	// calmTTL is the TTL used after the faults have stopped. It outlasts the test, so expiry cannot
 	// hide a key or lease that a call leaves behind.
 	calmTTL = 10 * time.Minute
@@ -120,7 +119,7 @@ func recipeWorker(spec string) int {
 	<-end
 	stopObserving()
 	watching.Wait()
-	ctx, cancel := context.WithTimeout(context.Background(), settleTime)
+	ctx, cancel := context.WithTimeout(context.Background(), harness.SettleTime)
 	defer cancel()
 	w.session.Lock()
 	defer w.session.Unlock()
@@ -159,7 +158,7 @@ func (w *worker) activities() (turns []turn, observers []func(context.Context)) 
 }
 
 // callTTL returns the TTL for a call that grants its own lease.
-func (w *worker) callTTL() time.Duration { return either(w.calm.Err() == nil, w.TTL, calmTTL) }
+func (w *worker) callTTL() time.Duration { return harness.Either(w.calm.Err() == nil, w.TTL, calmTTL) }
 
 // violation reports a violated guarantee, which fails the test.
 func (w *worker) violation(who, format string, args ...any) {
@@ -202,15 +201,15 @@ func (w *worker) work(who string, take turn) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Duration(100+rand.IntN(400))*time.Millisecond)
 		if rand.IntN(4) > 0 {
 			cancel()
-			ctx, cancel = context.WithTimeout(context.Background(), settleTime)
+			ctx, cancel = context.WithTimeout(context.Background(), harness.SettleTime)
 		}
 		began := time.Now()
 		if err := take(ctx, who, rand.IntN(5) == 0); err != nil {
-			if errors.Is(err, context.DeadlineExceeded) && time.Since(began) >= settleTime {
-				w.violation(who, "no turn for %v: %v", settleTime, err)
+			if errors.Is(err, context.DeadlineExceeded) && time.Since(began) >= harness.SettleTime {
+				w.violation(who, "no turn for %v: %v", harness.SettleTime, err)
 			}
 			w.report(recipeEvent{Event: "failed", Who: who, At: clock(), Err: err.Error()})
-			pause(5 * time.Millisecond)
+			harness.Pause(5 * time.Millisecond)
 		}
 		cancel()
 	}
@@ -224,7 +223,7 @@ func (w *worker) work(who string, take turn) {
 			cancel()
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), settleTime)
+	ctx, cancel := context.WithTimeout(context.Background(), harness.SettleTime)
 	defer cancel()
 	for {
 		err := take(ctx, who, false)
@@ -259,16 +258,16 @@ func (w *worker) acquire(ctx context.Context, s *sdk.Session, try bool) (h held,
 		return l, l.Resign, true, nil
 	case "semaphore":
 		x := semaphore.New(s, w.Line, recipePermits)
-		p, err := either(try, x.TryAcquire, x.Acquire)(ctx, 1)
+		p, err := harness.Either(try, x.TryAcquire, x.Acquire)(ctx, 1)
 		if err != nil {
 			return nil, nil, false, err
 		}
 		return p, p.Release, false, nil
 	case "rwlock":
 		m := rwlock.New(s, w.Line)
-		take, alone := either(try, m.TryRLock, m.RLock), false
+		take, alone := harness.Either(try, m.TryRLock, m.RLock), false
 		if rand.IntN(3) == 0 {
-			take, alone = either(try, m.TryLock, m.Lock), true
+			take, alone = harness.Either(try, m.TryLock, m.Lock), true
 		}
 		l, err := take(ctx)
 		if err != nil {
@@ -277,18 +276,11 @@ func (w *worker) acquire(ctx context.Context, s *sdk.Session, try bool) (h held,
 		return l, l.Unlock, alone, nil
 	}
 	m := lock.NewMutex(s, w.Line)
-	l, err := either(try, m.TryLock, m.Lock)(ctx)
+	l, err := harness.Either(try, m.TryLock, m.Lock)(ctx)
 	if err != nil {
 		return nil, nil, false, err
 	}
 	return l, l.Unlock, true, nil
-}
-
-func either[F any](first bool, a, b F) F {
-	if first {
-		return a
-	}
-	return b
 }
 
 // isBusy reports whether err is the expected result of a non-blocking attempt on a held recipe.
@@ -310,7 +302,7 @@ func (w *worker) turn(ctx context.Context, who string, try bool) error {
 		return err
 	}
 	w.use(h, who, s.Lease(), alone)
-	leaving, cancel := context.WithTimeout(context.Background(), settleTime)
+	leaving, cancel := context.WithTimeout(context.Background(), harness.SettleTime)
 	defer cancel()
 	if err := leave(leaving); err != nil && !errors.Is(err, sdk.ErrSessionLost) && !errors.Is(err, sdk.ErrSessionClosed) {
 		return err
@@ -331,7 +323,7 @@ func (w *worker) use(h held, who string, lease int64, alone bool) {
 		}
 		w.report(recipeEvent{Event: "alive", Who: who, At: now, Token: token})
 		w.write(h, who, token)
-		pause(time.Duration(rand.IntN(8)) * time.Millisecond)
+		harness.Pause(time.Duration(rand.IntN(8)) * time.Millisecond)
 	}
 }
 
@@ -353,6 +345,3 @@ func (w *worker) write(h held, who string, token int64) {
 }
 
 func guardedKey(line string) string { return "guarded/" + line }
-
-// pause simulates work that takes d.
-func pause(d time.Duration) { <-time.After(d) }

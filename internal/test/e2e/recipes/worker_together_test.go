@@ -1,4 +1,4 @@
-package e2e
+package recipes
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/recipes/barrier"
 	"github.com/musterhq/muster/recipes/counter"
 	"github.com/musterhq/muster/recipes/election"
@@ -42,7 +43,7 @@ func (w *worker) adder() turn {
 		switch {
 		case err == nil:
 			w.report(recipeEvent{Event: "added", Who: who, At: clock(), Token: sum})
-			pause(time.Duration(rand.IntN(20)) * time.Millisecond)
+			harness.Pause(time.Duration(rand.IntN(20)) * time.Millisecond)
 		case errors.Is(err, sdk.ErrUnknownOutcome):
 			w.report(recipeEvent{Event: "perhaps added", Who: who, At: clock(), Err: err.Error()})
 		}
@@ -67,7 +68,7 @@ func (w *worker) meet(ctx context.Context, _ string, _ bool) error {
 	if err != nil {
 		return err
 	}
-	leaving, cancel := context.WithTimeout(context.Background(), settleTime)
+	leaving, cancel := context.WithTimeout(context.Background(), harness.SettleTime)
 	defer cancel()
 	if err := in.Leave(leaving); err != nil && !errors.Is(err, barrier.ErrBroken) {
 		return err
@@ -85,8 +86,8 @@ func (w *worker) join(ctx context.Context, who string, _ bool) error {
 	if err != nil {
 		return err
 	}
-	pause(time.Duration(rand.IntN(50)) * time.Millisecond)
-	leaving, cancel := context.WithTimeout(context.Background(), settleTime)
+	harness.Pause(time.Duration(rand.IntN(50)) * time.Millisecond)
+	leaving, cancel := context.WithTimeout(context.Background(), harness.SettleTime)
 	defer cancel()
 	return m.Leave(leaving)
 }

@@ -1,4 +1,4 @@
-package e2e
+package recipes
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
 )
@@ -29,7 +30,7 @@ func countKey(who string) string { return bankPrefix + "by/" + who }
 func openBank(t *testing.T, admin *clientv3.Client) {
 	t.Helper()
 	for _, key := range []string{accountA, accountB, ledgerKey} {
-		put(t, admin, key, "0")
+		harness.Put(t, admin, key, "0")
 	}
 }
 
@@ -56,7 +57,7 @@ func (w *worker) transfer(ctx context.Context, who string, _ bool) error {
 	switch {
 	case err == nil:
 		w.report(recipeEvent{Event: "transferred", Who: who, At: clock()})
-		pause(rand.N(20 * time.Millisecond))
+		harness.Pause(rand.N(20 * time.Millisecond))
 	case !isOver(ctx):
 		w.violation(who, "sdk.Update gave up: %v", err)
 	case errors.Is(err, sdk.ErrUnknownOutcome):
@@ -71,11 +72,11 @@ func (w *worker) transfer(ctx context.Context, who string, _ bool) error {
 func (w *worker) followLedger(ctx context.Context) {
 	cfg := cache.ValueConfig[int64]{
 		Client: w.client, Key: ledgerKey,
-		Validate: func(n int64) error { return either(n%2 == 0, nil, fmt.Errorf("%d is odd", n)) },
+		Validate: func(n int64) error { return harness.Either(n%2 == 0, nil, fmt.Errorf("%d is odd", n)) },
 	}
 	ledger, err := cache.OpenValue(ctx, cfg)
 	for errors.Is(err, cache.ErrInvalidValue) { // OpenValue fails if the first value is odd
-		pause(5 * time.Millisecond)
+		harness.Pause(5 * time.Millisecond)
 		ledger, err = cache.OpenValue(ctx, cfg)
 	}
 	if err != nil {
@@ -90,7 +91,7 @@ func (w *worker) followLedger(ctx context.Context) {
 		}
 		last = n
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), waitTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), harness.WaitTimeout)
 	defer cancel()
 	r, err := w.client.Get(ctx, ledgerKey)
 	kv, _ := r.First()
@@ -123,7 +124,7 @@ func (r transfers) add(e recipeEvent) {
 func (r transfers) check(t *testing.T, admin *clientv3.Client) {
 	t.Helper()
 	stored := map[string]int64{}
-	for _, kv := range get(t, admin, bankPrefix, clientv3.WithPrefix()).Kvs {
+	for _, kv := range harness.Get(t, admin, bankPrefix, clientv3.WithPrefix()).Kvs {
 		stored[string(kv.Key)] = amount(kv.Value)
 	}
 	var total int64

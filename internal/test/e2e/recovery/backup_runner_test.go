@@ -1,4 +1,4 @@
-package e2e
+package recovery
 
 import (
 	"fmt"
@@ -17,17 +17,19 @@ import (
 	"github.com/musterhq/muster/internal/files/agefile"
 	"github.com/musterhq/muster/internal/files/blob"
 	"github.com/musterhq/muster/internal/keyspace/backupstatus"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/internal/testutil/s3test"
 )
 
 // launchRunner starts `muster backup run` with a short interval.
-func launchRunner(t *testing.T, env []string, args ...string) *process {
+func launchRunner(t *testing.T, env []string, args ...string) *harness.Process {
 	t.Helper()
-	p := start(t, program.NewOutput(), "", env, muster, slices.Concat([]string{"backup", "run", "--interval=50ms", "--data-dir", t.TempDir()}, args)...)
+	p := harness.Start(t, program.NewOutput(), "", env, harness.Muster,
+		slices.Concat([]string{"backup", "run", "--interval=50ms", "--data-dir", t.TempDir()}, args)...)
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("log of the runner:\n%s", tail(p.Log()))
+			t.Logf("log of the runner:\n%s", harness.Tail(p.Log()))
 		}
 	})
 	return p
@@ -36,7 +38,7 @@ func launchRunner(t *testing.T, env []string, args ...string) *process {
 // awaitArchived waits until the archive can restore a revision, and requires a single timeline.
 func awaitArchived(t *testing.T, store blob.Store, revision int64) {
 	t.Helper()
-	eventually(t, fmt.Sprint("the archive has revision ", revision), func() bool {
+	harness.Eventually(t, fmt.Sprint("the archive has revision ", revision), func() bool {
 		v, err := vault.Open(t.Context(), store, agefile.Keys{})
 		if err != nil {
 			return false
@@ -55,34 +57,37 @@ func awaitArchived(t *testing.T, store blob.Store, revision int64) {
 
 func TestRunnerLeavesAFrozenMember(t *testing.T) {
 	t.Parallel()
-	c, dir := startCluster(t, 3, "--unsafe-no-fsync"), t.TempDir()
-	store := must[blob.Store](t)(blob.Open(dir, blob.Options{}))
+	c, dir := harness.StartCluster(t, 3, "--unsafe-no-fsync"), t.TempDir()
+	store := harness.Must[blob.Store](t)(blob.Open(dir, blob.Options{}))
 	runner := launchRunner(t, nil, "--to", dir, "--unencrypted", "--endpoints", strings.Join(c.Endpoints(), ","))
-	runner.Await(t, waitTimeout, "took a base")
-	i := slices.IndexFunc(c.Members, func(m *Member) bool { return strings.Contains(runner.Log(), "endpoint="+m.Client) })
+	runner.Await(t, harness.WaitTimeout, "took a base")
+	i := slices.IndexFunc(c.Members, func(m *harness.Member) bool {
+		return strings.Contains(runner.Log(), "endpoint="+m.Client)
+	})
 	others := slices.Delete(slices.Clone(c.Members), i, i+1)
-	c.MakeLeader(t, connect(t, c.Endpoints()...), others[0])
+	c.MakeLeader(t, harness.Connect(t, c.Endpoints()...), others[0])
 	c.Members[i].Pause(t)
 	defer c.Members[i].Resume(t)
-	awaitArchived(t, store, put(t, connect(t, others[0].Client), "k", "v").Header.Revision)
+	awaitArchived(t, store, harness.Put(t, harness.Connect(t, others[0].Client), "k", "v").Header.Revision)
 }
 
 func TestEnrolledRunnerReportsItsStateFromS3(t *testing.T) {
 	t.Parallel()
-	c, s3 := startManaged(t, 1, "--unsafe-no-fsync"), s3test.Start(t)
-	bucket, metrics, keyFile := s3.Bucket(t), freePort(t), filepath.Join(t.TempDir(), "key")
-	key := must[*age.X25519Identity](t)(age.GenerateX25519Identity())
+	c, s3 := harness.StartManaged(t, 1, "--unsafe-no-fsync"), s3test.Start(t)
+	bucket, metrics, keyFile := s3.Bucket(t), harness.FreePort(t), filepath.Join(t.TempDir(), "key")
+	key := harness.Must[*age.X25519Identity](t)(age.GenerateX25519Identity())
 	if err := os.WriteFile(keyFile, []byte(key.String()), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	env := slices.Concat(c.Environ(), s3.Env())
-	backup := func(args ...string) result {
-		return runProgram(t, append(env, "MUSTERCTL_PROFILE=default"), "", muster, append([]string{"backup"}, args...)...)
+	backup := func(args ...string) harness.Result {
+		return harness.RunProgram(t, append(env, "MUSTERCTL_PROFILE=default"), "", harness.Muster,
+			append([]string{"backup"}, args...)...)
 	}
 	awaitProblems := func(late, unverified bool) (text string) {
 		t.Helper()
-		eventually(t, fmt.Sprintf("late is %v and unverified is %v", late, unverified), func() bool {
-			text = c.TryCtl(t, "doctor").stdout
+		harness.Eventually(t, fmt.Sprintf("late is %v and unverified is %v", late, unverified), func() bool {
+			text = c.TryCtl(t, "doctor").Stdout
 			return strings.Contains(text, "is late") == late && strings.Contains(text, "is not verified") == unverified
 		})
 		return text
@@ -90,26 +95,30 @@ func TestEnrolledRunnerReportsItsStateFromS3(t *testing.T) {
 	flags := slices.Concat(s3.Args(), []string{"--recipient", key.Recipient().String(), "--late-after=1s", "--name=a", "--data-dir", t.TempDir()})
 
 	token := c.TokenFile(t, "--for=backup")
-	backup(slices.Concat([]string{"run", "--to=s3://missing", "--enroll-file", token}, flags)...).says(t, 1, "bucket")
-	wantText(t, c.Ctl(t, "identity", "list"), "backup.a", "muster-backup")
+	backup(slices.Concat([]string{"run", "--to=s3://missing", "--enroll-file", token}, flags)...).Says(t, 1, "bucket")
+	harness.WantText(t, c.Ctl(t, "identity", "list"), "backup.a", "muster-backup")
 	runner := launchRunner(t, s3.Env(), append(flags, "--to", bucket, "--metrics-listen", metrics)...)
 	awaitProblems(false, true)
-	wantText(t, mustRequest(t, "", "GET", metrics+"/metrics", ""), "muster_backup_active 1", `muster_backup_uploaded_bytes_total{kind="base"}`, expiryMetric("client"))
+	harness.WantText(t, harness.MustRequest(t, "", "GET", metrics+"/metrics", ""), "muster_backup_active 1",
+		`muster_backup_uploaded_bytes_total{kind="base"}`, harness.ExpiryMetric("client"))
 
 	id, _, _ := strings.Cut(c.Ctl(t, "member", "list"), ",")
 	c.Ctl(t, "member", "update", id, "--peer-urls", c.Members[0].URL(c.Members[0].Peer))
 	s3.Stop()
 	c.Ctl(t, "put", "k", "written during the outage")
 	// Until the first upload has failed, the runner reports only that it is behind.
-	eventually(t, "doctor names the failing upload", func() bool { return strings.Contains(awaitProblems(true, true), "cannot upload the log") })
+	harness.Eventually(t, "doctor names the failing upload", func() bool {
+		return strings.Contains(awaitProblems(true, true), "cannot upload the log")
+	})
 	s3.Restart()
 	awaitProblems(false, true)
-	wantText(t, backup(append([]string{"log", "--from", bucket, "--identity", keyFile, "--values"}, s3.Args()...)...).stdout, "written during the outage", "client:admin  member update")
+	harness.WantText(t, backup(append([]string{"log", "--from", bucket, "--identity", keyFile, "--values"},
+		s3.Args()...)...).Stdout, "written during the outage", "client:admin  member update")
 
-	backup("forget", bucket).says(t, 1, "stop its runners first")
+	backup("forget", bucket).Says(t, 1, "stop its runners first")
 	stop := func() {
 		runner.Signal(t, syscall.SIGTERM)
-		if state := runner.Wait(t, waitTimeout); !state.Success() {
+		if state := runner.Wait(t, harness.WaitTimeout); !state.Success() {
 			t.Errorf("the runner ended with %v", state)
 		}
 	}
@@ -118,17 +127,17 @@ func TestEnrolledRunnerReportsItsStateFromS3(t *testing.T) {
 	awaitProblems(false, false)
 	recordKey, _, _ := strings.Cut(c.Ctl(t, "get", backupstatus.RecordPrefix, "--prefix", "--keys-only"), "\n")
 	var record backupstatus.Record
-	eventually(t, "the runner has recorded its verification", func() bool {
+	harness.Eventually(t, "the runner has recorded its verification", func() bool {
 		record, _ = backupstatus.Decode([]byte(c.Ctl(t, "get", recordKey, "--print-value-only")))
 		return !record.Verified.IsZero()
 	})
 	record.Lost, record.Loss = time.Now(), "a base is missing"
 	c.Ctl(t, "put", recordKey, string(backupstatus.Encode(record)))
-	wantText(t, backup("forget", bucket).stdout, "no longer reported")
-	backup("forget", bucket).says(t, 1, "stop its runners first")
+	harness.WantText(t, backup("forget", bucket).Stdout, "no longer reported")
+	backup("forget", bucket).Says(t, 1, "stop its runners first")
 	stop()
-	wantText(t, awaitProblems(true, false), "has stopped")
-	backup("forget", "s3://other").says(t, 1, bucket)
-	wantText(t, backup("forget", bucket+"/").stdout, "forgotten")
+	harness.WantText(t, awaitProblems(true, false), "has stopped")
+	backup("forget", "s3://other").Says(t, 1, bucket)
+	harness.WantText(t, backup("forget", bucket+"/").Stdout, "forgotten")
 	awaitProblems(false, false)
 }

@@ -1,4 +1,4 @@
-package e2e
+package recovery
 
 import (
 	"bytes"
@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/core/archive"
 	"github.com/musterhq/muster/core/archive/source"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
@@ -22,7 +23,7 @@ import (
 func nextEntries(t *testing.T, s *source.Stream) []archive.Entry {
 	t.Helper()
 	for {
-		if b := must[source.Batch](t)(s.Next()); len(b.Entries) > 0 {
+		if b := harness.Must[source.Batch](t)(s.Next()); len(b.Entries) > 0 {
 			return b.Entries
 		}
 	}
@@ -30,12 +31,14 @@ func nextEntries(t *testing.T, s *source.Stream) []archive.Entry {
 
 func TestLearnerServesBackupsWithoutAQuorum(t *testing.T) {
 	t.Parallel()
-	voter, learner := newMember(t, "voter", "--unsafe-no-fsync"), newMember(t, "learner", "--unsafe-no-fsync")
+	voter, learner := harness.NewMember(t, "voter", "--unsafe-no-fsync"),
+		harness.NewMember(t, "learner", "--unsafe-no-fsync")
 	voter.Args = append(voter.Args, cluster.InitialCluster(voter.Member))
 	voter.Start(t)
-	ctx, cl, fromLearner := within(t, waitTimeout), connect(t, voter.Client), dialPlain(t, learner.Client)
-	put(t, cl, "k", "before the learner joined")
-	log := must[*source.Stream](t)(source.Follow(ctx, dialPlain(t, voter.Client), archive.Anchor{}))
+	ctx, cl, fromLearner := harness.Within(t, harness.WaitTimeout), harness.Connect(t, voter.Client),
+		harness.DialPlain(t, learner.Client)
+	harness.Put(t, cl, "k", "before the learner joined")
+	log := harness.Must[*source.Stream](t)(source.Follow(ctx, harness.DialPlain(t, voter.Client), archive.Anchor{}))
 	old := nextEntries(t, log)[0].Anchor()
 
 	if _, err := cl.MemberAddAsLearner(ctx, []string{learner.URL(learner.Peer)}); err != nil {
@@ -49,7 +52,7 @@ func TestLearnerServesBackupsWithoutAQuorum(t *testing.T) {
 	}
 
 	write := func(value string) archive.Entry {
-		put(t, cl, "k", value)
+		harness.Put(t, cl, "k", value)
 		for {
 			for _, e := range nextEntries(t, log) {
 				if bytes.Contains(e.Data, []byte(value)) {
@@ -59,12 +62,12 @@ func TestLearnerServesBackupsWithoutAQuorum(t *testing.T) {
 		}
 	}
 	anchor, last := write("the anchor").Anchor(), write("the last write")
-	eventually(t, "the learner applies the last write", func() bool {
+	harness.Eventually(t, "the learner applies the last write", func() bool {
 		status, err := pb.NewMaintenanceClient(fromLearner).Status(ctx, &pb.StatusRequest{})
 		return err == nil && status.RaftAppliedIndex >= last.Index
 	})
 	voter.Signal(t, syscall.SIGKILL)
-	log = must[*source.Stream](t)(source.Follow(ctx, fromLearner, anchor))
+	log = harness.Must[*source.Stream](t)(source.Follow(ctx, fromLearner, anchor))
 	var entries []archive.Entry
 	for anchor.Index+uint64(len(entries)) < last.Index {
 		entries = append(entries, nextEntries(t, log)...)
@@ -74,7 +77,7 @@ func TestLearnerServesBackupsWithoutAQuorum(t *testing.T) {
 	}
 
 	var base bytes.Buffer
-	info := must[source.BaseInfo](t)(source.Base(ctx, fromLearner, last.Anchor(), &base))
+	info := harness.Must[source.BaseInfo](t)(source.Base(ctx, fromLearner, last.Anchor(), &base))
 
 	t.Run("etcd restores the base", func(t *testing.T) { checkEtcdRestores(t, &base, info) })
 }
@@ -86,10 +89,12 @@ func checkEtcdRestores(t *testing.T, base *bytes.Buffer, info source.BaseInfo) {
 	if err := os.WriteFile(file, base.Bytes(), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if r := runProgram(t, nil, "", etcdctl, "snapshot", "status", file, "-w", "json"); !strings.Contains(r.stdout, fmt.Sprintf(`"revision":%d,`, info.Revision)) {
+	r := harness.RunProgram(t, nil, "", etcdctl, "snapshot", "status", file, "-w", "json")
+	if !strings.Contains(r.Stdout, fmt.Sprintf(`"revision":%d,`, info.Revision)) {
 		t.Errorf("etcdctl does not find revision %d in the base: %+v", info.Revision, r)
 	}
-	if r := runProgram(t, nil, "", etcdctl, "snapshot", "restore", file, "--data-dir", filepath.Join(dir, "etcd")); r.code != 0 {
+	r = harness.RunProgram(t, nil, "", etcdctl, "snapshot", "restore", file, "--data-dir", filepath.Join(dir, "etcd"))
+	if r.Code != 0 {
 		t.Errorf("etcdctl cannot restore the base: %+v", r)
 	}
 }

@@ -1,4 +1,4 @@
-package e2e
+package recovery
 
 import (
 	"crypto/sha256"
@@ -10,29 +10,30 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/process/systemd"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // digestsOfLog returns the digests of the files in a member's log directory.
 func digestsOfLog(t *testing.T, dir string) map[string][sha256.Size]byte {
 	t.Helper()
 	digests := map[string][sha256.Size]byte{}
-	for _, file := range must[[]string](t)(filepath.Glob(filepath.Join(dir, "log", "*"))) {
-		digests[filepath.Base(file)] = sha256.Sum256(read(t, file))
+	for _, file := range harness.Must[[]string](t)(filepath.Glob(filepath.Join(dir, "log", "*"))) {
+		digests[filepath.Base(file)] = sha256.Sum256(harness.Read(t, file))
 	}
 	return digests
 }
 
 // requireUnitFailsOnLog starts m as systemd would, and returns the error with which it refuses its log.
-func requireUnitFailsOnLog(t *testing.T, m *Member, wants ...string) string {
+func requireUnitFailsOnLog(t *testing.T, m *harness.Member, wants ...string) string {
 	t.Helper()
 	before := digestsOfLog(t, m.Dir)
-	env := []string{"NOTIFY_SOCKET=" + filepath.Join(t.TempDir(), "notify"), systemIs(t, "running")}
-	r := runProgram(t, env, "", muster, m.CommandArgs()...)
-	requireRefusal(t, r, systemd.ExitConfig, wants...)
+	env := []string{"NOTIFY_SOCKET=" + filepath.Join(t.TempDir(), "notify"), harness.SystemIs(t, "running")}
+	r := harness.RunProgram(t, env, "", harness.Muster, m.CommandArgs()...)
+	harness.RequireRefusal(t, r, systemd.ExitConfig, wants...)
 	if !maps.Equal(before, digestsOfLog(t, m.Dir)) {
 		t.Error("the refused start changed the log")
 	}
-	return r.stderr
+	return r.Stderr
 }
 
 // runAdvised runs the first group of pattern in message as a shell command.
@@ -42,9 +43,9 @@ func runAdvised(t *testing.T, message, pattern string) {
 	if found == nil {
 		t.Fatalf("no command matches %s in:\n%s", pattern, message)
 	}
-	command := strings.Replace(found[1], "muster ctl", muster+" ctl", 1)
-	if r := runProgram(t, nil, "", "/bin/sh", "-c", command); r.code != 0 {
-		t.Fatalf("%s exits %d: %s", command, r.code, r.stderr)
+	command := strings.Replace(found[1], "muster ctl", harness.Muster+" ctl", 1)
+	if r := harness.RunProgram(t, nil, "", "/bin/sh", "-c", command); r.Code != 0 {
+		t.Fatalf("%s exits %d: %s", command, r.Code, r.Stderr)
 	}
 }
 
@@ -52,7 +53,7 @@ func TestALogThatWasCutShortStopsEveryStartUntilItIsRescued(t *testing.T) {
 	t.Parallel()
 	m := killedWithLog(t)
 	m.Start(t)
-	last := put(t, connect(t, m.Client), "last", "lost-with-the-cut").Header.Revision
+	last := harness.Put(t, harness.Connect(t, m.Client), "last", "lost-with-the-cut").Header.Revision
 	m.Kill()
 	file := segments(t, m)[len(segments(t, m))-1]
 	if err := os.Truncate(file, int64(patchFile(t, file, "value-30", func([]byte) {}))); err != nil {
@@ -67,7 +68,7 @@ func TestALogThatWasCutShortStopsEveryStartUntilItIsRescued(t *testing.T) {
 	runAdvised(t, message, `'(muster ctl cluster recover [^']*) --dry-run'`)
 	m.Start(t)
 	requireValues(t, m, 30)
-	if next := put(t, connect(t, m.Client), "next", "v").Header.Revision; next <= last {
+	if next := harness.Put(t, harness.Connect(t, m.Client), "next", "v").Header.Revision; next <= last {
 		t.Errorf("revision %d follows revision %d", next, last)
 	}
 }
@@ -82,11 +83,13 @@ func TestTheUnitFailsOnEveryKindOfDamage(t *testing.T) {
 		t.Run(want, func(t *testing.T) {
 			t.Parallel()
 			m := killedWithLog(t)
-			if r := runProgram(t, []string{"DIR=" + m.Dir}, "", "/bin/sh", "-c", `cd "$DIR" && `+damage); r.code != 0 {
-				t.Fatal(r.stderr)
+			r := harness.RunProgram(t, []string{"DIR=" + m.Dir}, "", "/bin/sh", "-c", `cd "$DIR" && `+damage)
+			if r.Code != 0 {
+				t.Fatal(r.Stderr)
 			}
-			env := []string{"NOTIFY_SOCKET=" + filepath.Join(t.TempDir(), "notify"), systemIs(t, "running")}
-			requireRefusal(t, runProgram(t, env, "", muster, m.CommandArgs()...), systemd.ExitConfig, want, "damage.md")
+			env := []string{"NOTIFY_SOCKET=" + filepath.Join(t.TempDir(), "notify"), harness.SystemIs(t, "running")}
+			harness.RequireRefusal(t, harness.RunProgram(t, env, "", harness.Muster, m.CommandArgs()...),
+				systemd.ExitConfig, want, "damage.md")
 		})
 	}
 }
@@ -94,7 +97,7 @@ func TestTheUnitFailsOnEveryKindOfDamage(t *testing.T) {
 func TestACopyOfADataDirectoryCannotWriteToTheOriginalsLog(t *testing.T) {
 	t.Parallel()
 	home := t.TempDir()
-	m := newMember(t, "m1", "--wal-dir="+filepath.Join(home, "wal"))
+	m := harness.NewMember(t, "m1", "--wal-dir="+filepath.Join(home, "wal"))
 	original, drill, moved := filepath.Join(home, "data"), filepath.Join(home, "drill"), filepath.Join(home, "moved")
 	serves := func(dir string) {
 		t.Helper()
@@ -105,16 +108,17 @@ func TestACopyOfADataDirectoryCannotWriteToTheOriginalsLog(t *testing.T) {
 	}
 	copyDir := func(from, to string) {
 		t.Helper()
-		if r := runProgram(t, nil, "", "cp", "-a", from, to); r.code != 0 {
-			t.Fatal(r.stderr)
+		if r := harness.RunProgram(t, nil, "", "cp", "-a", from, to); r.Code != 0 {
+			t.Fatal(r.Stderr)
 		}
 	}
-	rescue := func(dir string) result {
-		return runProgram(t, nil, "", muster, "ctl", "cluster", "recover", "--rescue", "--data-dir", dir)
+	rescue := func(dir string) harness.Result {
+		return harness.RunProgram(t, nil, "", harness.Muster, "ctl", "cluster", "recover",
+			"--rescue", "--data-dir", dir)
 	}
 	m.Dir = original
 	m.Start(t)
-	put(t, connect(t, m.Client), "k00", "value-00")
+	harness.Put(t, harness.Connect(t, m.Client), "k00", "value-00")
 	m.Stop(t)
 	before := digestsOfLog(t, original)
 
@@ -122,12 +126,12 @@ func TestACopyOfADataDirectoryCannotWriteToTheOriginalsLog(t *testing.T) {
 	m.Dir = drill
 	requireUnitFailsOnLog(t, m, "belongs to "+original)
 	refused := rescue(drill)
-	if _, err := os.Stat(filepath.Join(drill, "before-recovery.db")); refused.code != 1 || err == nil {
-		t.Fatalf("the recovery of a copy has begun, and exits %d: %s", refused.code, refused.stderr)
+	if _, err := os.Stat(filepath.Join(drill, "before-recovery.db")); refused.Code != 1 || err == nil {
+		t.Fatalf("the recovery of a copy has begun, and exits %d: %s", refused.Code, refused.Stderr)
 	}
-	runAdvised(t, refused.stderr, `a log of its own, run '([^']*)'`)
-	if r := rescue(drill); r.code != 0 {
-		t.Fatal(r.stderr)
+	runAdvised(t, refused.Stderr, `a log of its own, run '([^']*)'`)
+	if r := rescue(drill); r.Code != 0 {
+		t.Fatal(r.Stderr)
 	}
 	serves(drill)
 	if !maps.Equal(before, digestsOfLog(t, original)) {
@@ -138,8 +142,8 @@ func TestACopyOfADataDirectoryCannotWriteToTheOriginalsLog(t *testing.T) {
 	copyDir(original, moved)
 	m.Dir = moved
 	runAdvised(t, requireUnitFailsOnLog(t, m), `for good, run '([^']*)'`)
-	if r := rescue(moved); r.code != 0 {
-		t.Fatal(r.stderr)
+	if r := rescue(moved); r.Code != 0 {
+		t.Fatal(r.Stderr)
 	}
 	m.Dir = filepath.Join(t.TempDir(), "copy")
 	copyDir(moved, m.Dir)
@@ -155,9 +159,9 @@ func TestACopyOfADataDirectoryCannotWriteToTheOriginalsLog(t *testing.T) {
 	if err := os.RemoveAll(moved); err != nil {
 		t.Fatal(err)
 	}
-	runAdvised(t, rescue(far).stderr, `was moved, run '([^']*)'`)
-	if r := rescue(far); r.code != 0 {
-		t.Fatal(r.stderr)
+	runAdvised(t, rescue(far).Stderr, `was moved, run '([^']*)'`)
+	if r := rescue(far); r.Code != 0 {
+		t.Fatal(r.Stderr)
 	}
 	serves(far)
 }

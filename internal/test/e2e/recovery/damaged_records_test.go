@@ -1,4 +1,4 @@
-package e2e
+package recovery
 
 import (
 	"bytes"
@@ -10,10 +10,12 @@ import (
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // segments returns a stopped member's log files, oldest first.
-func segments(t *testing.T, m *Member) []string {
+func segments(t *testing.T, m *harness.Member) []string {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(m.Dir, "log", "*.wal"))
 	if err != nil || len(files) == 0 {
@@ -46,7 +48,7 @@ func patchFile(t *testing.T, file, text string, change func([]byte)) (offset int
 func endLogAt(t *testing.T, file, text string) {
 	t.Helper()
 	const segmentHeader, batchHeader, alignment = 512, 24, 8
-	b := read(t, file)
+	b := harness.Read(t, file)
 	end := segmentHeader
 	for at := bytes.Index(b, []byte(text)); end <= at; {
 		end += batchHeader + int(binary.LittleEndian.Uint32(b[end:]))
@@ -61,21 +63,21 @@ func endLogAt(t *testing.T, file, text string) {
 
 // killedWithLog returns a member that was killed while some acknowledged writes were only in its
 // log, and not yet in a checkpoint.
-func killedWithLog(t *testing.T) *Member {
+func killedWithLog(t *testing.T) *harness.Member {
 	t.Helper()
-	m := newMember(t, "m1")
+	m := harness.NewMember(t, "m1")
 	m.Start(t)
-	cl := connect(t, m.Client)
+	cl := harness.Connect(t, m.Client)
 	for i := range 50 {
-		put(t, cl, fmt.Sprintf("k%02d", i), fmt.Sprintf("value-%02d", i))
+		harness.Put(t, cl, fmt.Sprintf("k%02d", i), fmt.Sprintf("value-%02d", i))
 	}
 	m.Kill()
 	return m
 }
 
-func requireValues(t *testing.T, m *Member, n int) {
+func requireValues(t *testing.T, m *harness.Member, n int) {
 	t.Helper()
-	r := get(t, connect(t, m.Client), "k", clientv3.WithPrefix())
+	r := harness.Get(t, harness.Connect(t, m.Client), "k", clientv3.WithPrefix())
 	if len(r.Kvs) != n {
 		t.Errorf("got %d keys, want %d", len(r.Kvs), n)
 	}
@@ -95,7 +97,7 @@ func TestCorruptLogRecordIsReportedWithFileAndOffset(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 { // the second attempt to start must fail with the same error
-		requireStartFails(t, m, 1, filepath.Base(file), "offset", "corrupt", "damage.md")
+		harness.RequireStartFails(t, m, 1, filepath.Base(file), "offset", "corrupt", "damage.md")
 	}
 	after, err := os.ReadFile(file)
 	if err != nil || !bytes.Equal(before, after) {
@@ -122,9 +124,9 @@ func TestATornTailIsRepaired(t *testing.T) {
 			m.Start(t)
 			requireValues(t, m, 49)
 			if !strings.Contains(m.Log(), "repaired") {
-				t.Errorf("the repair isn't in the log:\n%s", tail(m.Log()))
+				t.Errorf("the repair isn't in the log:\n%s", harness.Tail(m.Log()))
 			}
-			put(t, connect(t, m.Client), "k49", "value-49")
+			harness.Put(t, harness.Connect(t, m.Client), "k49", "value-49")
 			m.Kill()
 			m.Start(t)
 			requireValues(t, m, 50)

@@ -1,4 +1,4 @@
-package e2e
+package recovery
 
 import (
 	"os"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // Two of three members are lost under load. The survivor was the leader, so its log has every
@@ -18,39 +19,41 @@ func TestSurvivorRecoversClusterWithAllAcknowledgedWrites(t *testing.T) {
 	for name, byFlag := range map[string]bool{"by command": false, "by --force-new-cluster": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := startCluster(t, 3)
-			cl := connect(t, c.Endpoints()...)
+			c := harness.StartCluster(t, 3)
+			cl := harness.Connect(t, c.Endpoints()...)
 			leader := c.Leader(t, cl)
-			load := c.load(t, nil)
-			eventually(t, "more than 500 keys are written", func() bool { return load.count() > 500 })
+			load := c.Load(t, nil)
+			harness.Eventually(t, "more than 500 keys are written", func() bool { return load.Count() > 500 })
 			for _, m := range c.Members {
 				m.Kill()
 			}
-			load.end()
+			load.End()
 
 			if byFlag {
 				leader.Args = append(leader.Args, "--force-new-cluster")
 			} else {
-				r := runProgram(t, nil, "", muster, "ctl", "cluster", "recover", "--data-dir", leader.Dir)
-				if r.code != 0 || !strings.Contains(r.stdout, "Any later writes that m") || !strings.Contains(r.stdout, "is now a new single-member cluster") {
-					t.Fatalf("exit code %d, %s%s", r.code, r.stdout, r.stderr)
+				r := harness.RunProgram(t, nil, "", harness.Muster, "ctl", "cluster",
+					"recover", "--data-dir", leader.Dir)
+				if r.Code != 0 || !strings.Contains(r.Stdout, "Any later writes that m") ||
+					!strings.Contains(r.Stdout, "is now a new single-member cluster") {
+					t.Fatalf("exit code %d, %s%s", r.Code, r.Stdout, r.Stderr)
 				}
 			}
 			leader.Start(t)
-			load.client = sdkClient(t, nil, leader.Client)
-			load.compare(t)
-			cl = connect(t, leader.Client)
-			put(t, cl, "after", "x")
-			if resp := get(t, cl, "after"); resp.Kvs[0].CreateRevision < 1_000_000_000 {
+			load.Client = harness.SDKClient(t, nil, leader.Client)
+			load.Compare(t)
+			cl = harness.Connect(t, leader.Client)
+			harness.Put(t, cl, "after", "x")
+			if resp := harness.Get(t, cl, "after"); resp.Kvs[0].CreateRevision < 1_000_000_000 {
 				t.Errorf("a revision of the lost cluster could be reused: %d", resp.Kvs[0].CreateRevision)
 			}
 
 			// Restarting with --force-new-cluster still set must not remove members that joined
 			// after the recovery.
-			next := newMember(t, "m4", "--join=http://"+leader.Peer)
+			next := harness.NewMember(t, "m4", "--join=http://"+leader.Peer)
 			next.Start(t)
-			eventually(t, "m4 votes", func() bool {
-				list, err := cl.MemberList(within(t, waitTimeout))
+			harness.Eventually(t, "m4 votes", func() bool {
+				list, err := cl.MemberList(harness.Within(t, harness.WaitTimeout))
 				return err == nil && len(list.Members) == 2 && !list.Members[0].IsLearner && !list.Members[1].IsLearner
 			})
 			leader.Stop(t)
@@ -61,7 +64,8 @@ func TestSurvivorRecoversClusterWithAllAcknowledgedWrites(t *testing.T) {
 			wantMembers := func(n int) {
 				t.Helper()
 				leader.Start(t)
-				if list, err := cl.MemberList(within(t, waitTimeout)); err != nil || len(list.Members) != n {
+				list, err := cl.MemberList(harness.Within(t, harness.WaitTimeout))
+				if err != nil || len(list.Members) != n {
 					t.Fatalf("got %v, %v, want %d members", list, err, n)
 				}
 			}
@@ -71,7 +75,7 @@ func TestSurvivorRecoversClusterWithAllAcknowledgedWrites(t *testing.T) {
 			}
 
 			// The flag acts again after a start without it, as the log says.
-			leader.Await(t, waitTimeout, "first start the member once without it")
+			leader.Await(t, harness.WaitTimeout, "first start the member once without it")
 			leader.Stop(t)
 			forced := leader.Args
 			leader.Args = forced[:len(forced)-1]
@@ -87,19 +91,19 @@ func TestSurvivorRecoversClusterWithAllAcknowledgedWrites(t *testing.T) {
 // --recover-cluster marks the data like this, and pods that are still stopping must not block it.
 func TestReplacementStartsOnceItsOldClusterHasStopped(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3)
+	c := harness.StartCluster(t, 3)
 	chosen := c.Members[0]
-	mustCtl(t, chosen.Client, "put", "k", "v")
+	harness.MustCtl(t, chosen.Client, "put", "k", "v")
 	chosen.Stop(t)
-	mustCtl(t, chosen.Client, "cluster", "recover", "--data-dir", chosen.Dir)
+	harness.MustCtl(t, chosen.Client, "cluster", "recover", "--data-dir", chosen.Dir)
 	if err := node.MarkReplacement(vfs.OS(), chosen.Dir); err != nil {
 		t.Fatal(err)
 	}
 
 	chosen.Launch(t)
-	chosen.Await(t, waitTimeout, "replaces a cluster that still has a quorum")
+	chosen.Await(t, harness.WaitTimeout, "replaces a cluster that still has a quorum")
 	c.Members[1].Kill()
 	c.Members[2].Kill()
 	chosen.AwaitReady(t)
-	mustCtl(t, chosen.Client, "put", "k", "w")
+	harness.MustCtl(t, chosen.Client, "put", "k", "w")
 }

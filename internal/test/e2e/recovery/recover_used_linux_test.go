@@ -1,10 +1,11 @@
-package e2e
+package recovery
 
 import (
 	"strings"
 	"testing"
 
 	"github.com/musterhq/muster/core/node/datadir"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/paste"
 	"github.com/musterhq/muster/internal/testutil/prereq"
@@ -107,12 +108,14 @@ func finishRecovery(t *testing.T, finish func(m1 *cluster.Host, advised string))
 func TestRecoveryByRootKeepsTheOwner(t *testing.T) {
 	t.Parallel()
 	prereq.Root(t) // to give files to another user
-	c := startCluster(t, 2)
+	c := harness.StartCluster(t, 2)
 	for _, m := range c.Members {
 		m.Kill()
 	}
-	r := runProgram(t, nil, "", "sh", "-ec", `chown -R 65534:65534 "$1"; "$0" ctl cluster recover --data-dir "$1" >&2; find "$1" ! -user 65534`, muster, c.Members[0].Dir)
-	if r.code != 0 || r.stdout != "" {
-		t.Errorf("exit code %d; files of another user: %s%s", r.code, r.stdout, r.stderr)
+	r := harness.RunProgram(t, nil, "", "sh", "-ec",
+		`chown -R 65534:65534 "$1"; "$0" ctl cluster recover --data-dir "$1" >&2; find "$1" ! -user 65534`,
+		harness.Muster, c.Members[0].Dir)
+	if r.Code != 0 || r.Stdout != "" {
+		t.Errorf("exit code %d; files of another user: %s%s", r.Code, r.Stdout, r.Stderr)
 	}
 }

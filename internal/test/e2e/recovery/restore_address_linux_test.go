@@ -1,9 +1,10 @@
-package e2e
+package recovery
 
 import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
@@ -32,15 +33,16 @@ func TestARestoredClusterTakesOverTheStableAddressOnlyWhenTold(t *testing.T) {
 		if shown := newProfile("bea"); strings.Contains(shown, name) {
 			t.Errorf("a profile of the copy leads to the original:\n%s", shown)
 		}
-		requireOutput(t, restored, "muster ctl doctor || true", true, "lack the stable address")
-		requireOutput(t, restored, "muster ctl token create --for agent", true, "run 'muster ctl pki address "+name)
+		harness.RequireOutput(t, restored, "muster ctl doctor || true", true, "lack the stable address")
+		harness.RequireOutput(t, restored, "muster ctl token create --for agent", true,
+			"run 'muster ctl pki address "+name)
 
 		for _, m := range p.Members() {
 			m.Wipe()
 		}
 		resolveTo("10.0.0.7")
 		restored.Run("muster ctl pki address " + name)
-		wantText(t, newProfile("cleo"), name)
+		harness.WantText(t, newProfile("cleo"), name)
 		p.AwaitService()
 		laptop.Await("muster ctl put greeting again")
 	})

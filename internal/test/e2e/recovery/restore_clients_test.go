@@ -1,4 +1,4 @@
-package e2e
+package recovery
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
@@ -16,7 +17,7 @@ import (
 // The backup was taken while the client held a lock, so it contains the lock's key and lease.
 func TestClientSurvivesRestoreAndLosesLock(t *testing.T) {
 	t.Parallel()
-	old := newMember(t, "m1", "--unsafe-no-fsync")
+	old := harness.NewMember(t, "m1", "--unsafe-no-fsync")
 	old.Start(t)
 	c, err := sdk.Open(t.Context(), sdk.Config{Endpoints: []string{old.Client}})
 	if err != nil {
@@ -40,7 +41,7 @@ func TestClientSurvivesRestoreAndLosesLock(t *testing.T) {
 	defer kept.Close()
 	put := func(key string) sdk.PutResult {
 		t.Helper()
-		r, err := c.Put(within(t, waitTimeout), key, nil)
+		r, err := c.Put(harness.Within(t, harness.WaitTimeout), key, nil)
 		if err != nil {
 			t.Fatalf("put %s: %v", key, err)
 		}
@@ -58,10 +59,12 @@ func TestClientSurvivesRestoreAndLosesLock(t *testing.T) {
 	}
 
 	file, dir := filepath.Join(t.TempDir(), "backup.db"), filepath.Join(t.TempDir(), "restored")
-	restore := []string{"restore", file, "--data-dir", dir, "--name=m1", restoreElsewhere(t)}
+	restore := []string{"restore", file, "--data-dir", dir, "--name=m1", harness.RestoreElsewhere(t)}
 	for _, args := range [][]string{{"save", file}, restore} {
-		if r := runProgram(t, nil, "", muster, append([]string{"ctl", "--endpoints", old.Client, "snapshot"}, args...)...); r.code != 0 {
-			t.Fatalf("muster ctl snapshot %v: %s", args, r.stderr)
+		r := harness.RunProgram(t, nil, "", harness.Muster,
+			append([]string{"ctl", "--endpoints", old.Client, "snapshot"}, args...)...)
+		if r.Code != 0 {
+			t.Fatalf("muster ctl snapshot %v: %s", args, r.Stderr)
 		}
 	}
 	old.Kill()
@@ -71,7 +74,7 @@ func TestClientSurvivesRestoreAndLosesLock(t *testing.T) {
 	rev := put("config/b").Header.Revision
 	select {
 	case <-l.Context().Done():
-	case <-time.After(waitTimeout):
+	case <-time.After(harness.WaitTimeout):
 	}
 	if err := context.Cause(l.Context()); !errors.Is(err, sdk.ErrSessionLost) || !errors.Is(err, sdk.ErrOtherCluster) {
 		t.Errorf("the lock's context ends with %v; want ErrSessionLost and ErrOtherCluster", err)
@@ -82,7 +85,7 @@ func TestClientSurvivesRestoreAndLosesLock(t *testing.T) {
 	if err := <-watched; !errors.Is(err, sdk.ErrOtherCluster) || !errors.Is(err, sdk.ErrCompacted) {
 		t.Errorf("the watch ends with %v; want ErrOtherCluster and ErrCompacted", err)
 	}
-	if v, err := kept.Wait(within(t, waitTimeout), rev); err != nil || v.Len() != 2 {
+	if v, err := kept.Wait(harness.Within(t, harness.WaitTimeout), rev); err != nil || v.Len() != 2 {
 		t.Errorf("the prefix cache did not resume: %v, %v", v, err)
 	}
 	next, err := sdk.NewSession(t.Context(), c)
@@ -93,7 +96,7 @@ func TestClientSurvivesRestoreAndLosesLock(t *testing.T) {
 	if err := s.Close(t.Context()); err != nil {
 		t.Errorf("close of the lost session: %v", err)
 	}
-	if _, err := lock.NewMutex(next, "job").Lock(within(t, waitTimeout)); err != nil {
+	if _, err := lock.NewMutex(next, "job").Lock(harness.Within(t, harness.WaitTimeout)); err != nil {
 		t.Errorf("the lock in the new cluster: %v", err)
 	}
 }

@@ -1,4 +1,4 @@
-package e2e
+package recovery
 
 import (
 	"path/filepath"
@@ -6,17 +6,19 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 func TestADirectoryRestoredWithTheServersFlagsStartsWithThem(t *testing.T) {
-	old := newMember(t, "old", "--unsafe-no-fsync")
+	old := harness.NewMember(t, "old", "--unsafe-no-fsync")
 	old.Start(t)
 	ctl := func(t *testing.T, args ...string) {
 		t.Helper()
-		r := runProgram(t, nil, "", muster, append([]string{"ctl", "--endpoints", old.Client}, args...)...)
-		if r.code != 0 {
-			t.Fatalf("muster ctl %v exits %d: %s", args, r.code, r.stderr)
+		r := harness.RunProgram(t, nil, "", harness.Muster,
+			append([]string{"ctl", "--endpoints", old.Client}, args...)...)
+		if r.Code != 0 {
+			t.Fatalf("muster ctl %v exits %d: %s", args, r.Code, r.Stderr)
 		}
 	}
 	ctl(t, "put", "k", "kept")
@@ -36,17 +38,18 @@ func TestADirectoryRestoredWithTheServersFlagsStartsWithThem(t *testing.T) {
 			dir := filepath.Join(home, strings.ReplaceAll(name, " ", "-"))
 			ctl(t, append([]string{"snapshot", "restore", file, "--data-dir", dir}, flags...)...)
 			// Listen on free ports, but advertise the default peer URLs.
-			client := freePort(t)
+			client := harness.FreePort(t)
 			args := append([]string{
 				"server", "--data-dir=" + dir, "--listen-client-urls=http://" + client, "--dns-listen=", "--unsafe-no-fsync",
 				"--initial-advertise-peer-urls=" + strings.Join(server.Default().ListenPeerURLs, ","), "--listen-peer-urls=http://127.0.0.1:0",
 			}, flags...)
-			m := &Member{Member: cluster.Member{Name: name, Client: client}}
-			m.Process = start(t, old.Output, home, nil, muster, args...)
+			m := &harness.Member{Member: cluster.Member{Name: name, Client: client}}
+			m.Process = harness.Start(t, old.Output, home, nil, harness.Muster, args...)
 			m.AwaitReady(t)
-			r := runProgram(t, nil, "", muster, "ctl", "--endpoints", client, "get", "k", "--print-value-only")
-			if r.code != 0 || r.stdout != "kept\n" {
-				t.Errorf("get: exit code %d, %q, %q", r.code, r.stdout, r.stderr)
+			r := harness.RunProgram(t, nil, "", harness.Muster, "ctl", "--endpoints", client,
+				"get", "k", "--print-value-only")
+			if r.Code != 0 || r.Stdout != "kept\n" {
+				t.Errorf("get: exit code %d, %q, %q", r.Code, r.Stdout, r.Stderr)
 			}
 			m.Stop(t)
 		})
@@ -54,20 +57,14 @@ func TestADirectoryRestoredWithTheServersFlagsStartsWithThem(t *testing.T) {
 
 	dir := filepath.Join(home, "elsewhere")
 	ctl(t, "snapshot", "restore", file, "--data-dir", dir, "--name=m1", "--initial-cluster=m1=http://localhost:2380,m2=http://localhost:2390")
-	r := runProgram(t, nil, "", muster, "server", "--data-dir="+dir, "--dns-listen=", "--name=m3",
+	r := harness.RunProgram(t, nil, "", harness.Muster, "server", "--data-dir="+dir, "--dns-listen=", "--name=m3",
 		"--listen-client-urls=http://127.0.0.1:0", "--listen-peer-urls=http://"+old.Peer)
-	if r.code != 1 {
-		t.Errorf("starting a member of a larger cluster with another name and other peer URLs: exit code %d", r.code)
+	if r.Code != 1 {
+		t.Errorf("starting a member of a larger cluster with another name and other peer URLs: exit code %d", r.Code)
 	}
 	for _, want := range []string{"http://localhost:2380", "m3=http://" + old.Peer, "--initial-cluster", "--initial-advertise-peer-urls", "--data-dir"} {
-		if !strings.Contains(r.stderr, want) {
-			t.Errorf("the error does not mention %s:\n%s", want, r.stderr)
+		if !strings.Contains(r.Stderr, want) {
+			t.Errorf("the error does not mention %s:\n%s", want, r.Stderr)
 		}
 	}
-}
-
-// restoreElsewhere returns the flag that gives restored data a peer URL at which nothing listens. A
-// member that starts at another URL probes the stored one, and the default may be the developer's.
-func restoreElsewhere(t *testing.T) string {
-	return "--initial-advertise-peer-urls=http://" + freePort(t)
 }

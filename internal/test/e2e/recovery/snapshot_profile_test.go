@@ -1,4 +1,4 @@
-package e2e
+package recovery
 
 import (
 	"path/filepath"
@@ -6,30 +6,32 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/identity/profile"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 func TestSnapshotSaveChoosesOneOfAProfilesMembers(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 2)
-	eventually(t, "the admin profile to list both members", func() bool {
-		return len(must[*profile.Profile](t)(profile.Open(c.Profile("default"))).Endpoints()) == 2
+	c := harness.StartManaged(t, 2)
+	harness.Eventually(t, "the admin profile to list both members", func() bool {
+		return len(harness.Must[*profile.Profile](t)(profile.Open(c.Profile("default"))).Endpoints()) == 2
 	})
 	file := filepath.Join(t.TempDir(), "backup.db")
 	both := c.Members[0].URL(c.Members[0].Client) + "," + c.Members[1].URL(c.Members[1].Client)
-	if r := c.TryCtl(t, "--endpoints", both, "snapshot", "save", file); !strings.Contains(r.stderr, "one selected node") {
+	r := c.TryCtl(t, "--endpoints", both, "snapshot", "save", file)
+	if !strings.Contains(r.Stderr, "one selected node") {
 		t.Errorf("with two explicit endpoints: %+v", r)
 	}
 
 	c.Ctl(t, "snapshot", "save", file)
 
 	// Stop the member that the profile lists first.
-	first := must[*profile.Profile](t)(profile.Open(c.Profile("default"))).Endpoints()[0]
+	first := harness.Must[*profile.Profile](t)(profile.Open(c.Profile("default"))).Endpoints()[0]
 	for _, m := range c.Members {
 		if m.URL(m.Client) == first {
 			m.Kill()
 		}
 	}
-	wantText(t, c.TryCtl(t, "snapshot", "save", file).stderr, "no snapshot was saved", "--without-quorum")
+	harness.WantText(t, c.TryCtl(t, "snapshot", "save", file).Stderr, "no snapshot was saved", "--without-quorum")
 	c.Ctl(t, "snapshot", "save", "--without-quorum", file)
 	c.Ctl(t, "snapshot", "status", file)
 }

@@ -1,4 +1,4 @@
-package e2e
+package security
 
 import (
 	"os"
@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
@@ -17,7 +18,7 @@ func TestNetworkGuidesProduceSecuredCluster(t *testing.T) {
 	prereq.Namespaces(t)
 	prereq.Programs(t, "curl", "dig")
 	dir := t.TempDir()
-	if err := os.Symlink(muster, filepath.Join(dir, "muster")); err != nil {
+	if err := os.Symlink(harness.Muster, filepath.Join(dir, "muster")); err != nil {
 		t.Fatal(err)
 	}
 	write := func(name, text string) {
@@ -36,7 +37,7 @@ func TestNetworkGuidesProduceSecuredCluster(t *testing.T) {
 			write(name, found[i][1])
 		}
 	}
-	tls := string(read(t, "../../../docs/operate/tls.md"))
+	tls := string(harness.Read(t, "../../../../docs/operate/tls.md"))
 	commands := func(prefix string) string {
 		found := regexp.MustCompile(`(?m)^\$ `+prefix+`.*\n`).FindAllString(tls, -1)
 		return strings.ReplaceAll(strings.Join(found, ""), "$ ", "")
@@ -44,15 +45,17 @@ func TestNetworkGuidesProduceSecuredCluster(t *testing.T) {
 	write("issue", commands("muster pki "))
 	write("connect", commands("export MUSTERCTL_"))
 	extract(tls, "(?s)```ini\n(.*?)```", "settings")
-	extract(string(read(t, "../../../docs/guides/network.md")), "(?s)```sh\n(.*?)```", "password", "users", "role", "agent")
-	write("network.sh", string(read(t, "../../../docs/testdata/network.sh")))
-	r := runProgram(t, nil, "", "unshare", "-rnm", "--kill-child", "--pid", "--fork", "--mount-proc", "bash", "-c", hosts, dir)
+	extract(string(harness.Read(t, "../../../../docs/guides/network.md")), "(?s)```sh\n(.*?)```",
+		"password", "users", "role", "agent")
+	write("network.sh", string(harness.Read(t, "../../../../docs/testdata/network.sh")))
+	r := harness.RunProgram(t, nil, "", "unshare", "-rnm", "--kill-child", "--pid", "--fork",
+		"--mount-proc", "bash", "-c", hosts, dir)
 	for _, want := range []string{
 		"https://10.0.0.1:2379 is healthy", "https://10.0.0.2:2379 is healthy", "https://10.0.0.3:2379 is healthy",
 		"anne reads hello", "anne may not read /theirs", "default, web, 1, 1", "h1 has a host record", "h1 may not register db",
 	} {
-		if !strings.Contains(r.stdout, want) {
-			t.Errorf("output lacks %q:\n%s%s", want, r.stdout, r.stderr)
+		if !strings.Contains(r.Stdout, want) {
+			t.Errorf("output lacks %q:\n%s%s", want, r.Stdout, r.Stderr)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package e2e
+package security
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/sdk"
@@ -113,10 +114,10 @@ holders: {client:anne: root, app: [%[1]s, %[2]s]}`, to, other), "--prune --yes",
 
 		cfg := p.Config()
 		cfg.Username, cfg.Password = "app", "secret"
-		client := must[*sdk.Client](t)(sdk.Open(t.Context(), cfg))
+		client := harness.Must[*sdk.Client](t)(sdk.Open(t.Context(), cfg))
 		defer client.Close()
 		const enqueue = "curl -fsS 127.0.0.1:8521/v1/queues/shop%2Fjobs/items -d item"
-		listenEverywhere(p.Host("h1"))
+		harness.ListenEverywhere(p.Host("h1"))
 		p.Host("h1").Await(enqueue)
 
 		moving, stop := context.WithCancel(t.Context())
@@ -155,7 +156,8 @@ func TestTheAnsibleTaskChangesTheClusterOnlyOnce(t *testing.T) {
 	prereq.Programs(t, "ansible-playbook")
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		s := adminShell{t, p.Host("laptop")}
-		blocks := strings.Split(string(must[[]byte](t)(os.ReadFile("../../../docs/operate/apply.md"))), "```yaml\n")
+		blocks := strings.Split(string(harness.Must[[]byte](t)(os.ReadFile("../../../../docs/operate/apply.md"))),
+			"```yaml\n")
 		for i, name := range []string{"cluster.yaml", "task.yaml"} {
 			text, _, _ := strings.Cut(blocks[i+1], "```")
 			s.write(name, text)
@@ -181,16 +183,16 @@ func TestTheAnsibleTaskChangesTheClusterOnlyOnce(t *testing.T) {
 
 func TestTheSettingsOfAClusterFromEtcdMatchIt(t *testing.T) {
 	t.Parallel()
-	m := newMember(t, "m1")
+	m := harness.NewMember(t, "m1")
 	run := func(input string, args ...string) string {
 		t.Helper()
-		r := runProgram(t, nil, input, muster, args...)
-		if r.code != 0 {
-			t.Fatalf("%s: exit code %d\n%s%s", args, r.code, r.stdout, r.stderr)
+		r := harness.RunProgram(t, nil, input, harness.Muster, args...)
+		if r.Code != 0 {
+			t.Fatalf("%s: exit code %d\n%s%s", args, r.Code, r.Stdout, r.Stderr)
 		}
-		return r.stdout
+		return r.Stdout
 	}
-	run("", "import", unpackEtcd(t, "testdata/etcd/killed-3.5.36.tar.bz2"),
+	run("", "import", harness.UnpackEtcd(t, "../etcd/testdata/etcd/killed-3.5.36.tar.bz2"),
 		"--data-dir="+m.Dir, "--name=m1", "--initial-advertise-peer-urls=http://"+m.Peer)
 	m.Start(t)
 
@@ -208,21 +210,22 @@ func TestTheSettingsOfAClusterFromEtcdMatchIt(t *testing.T) {
 // A proxy drops the trailer with which a member says that it has listed all quotas.
 func TestSettingsHaveAllQuotasOrFailThroughAProxy(t *testing.T) {
 	t.Parallel()
-	m := startCluster(t, 1).Members[0]
-	mustCtl(t, m.Client, "quota", "set", "/app/", "--keys=10")
-	proxy := startGRPCProxy(t, "--endpoints", m.Client)
-	apply := func(args ...string) result {
+	m := harness.StartCluster(t, 1).Members[0]
+	harness.MustCtl(t, m.Client, "quota", "set", "/app/", "--keys=10")
+	proxy := harness.StartGRPCProxy(t, "--endpoints", m.Client)
+	apply := func(args ...string) harness.Result {
 		args = append([]string{"ctl", "--endpoints", proxy, "apply", "-", "--check"}, args...)
-		return runProgram(t, nil, "version: 1\nquotas: {/app/: {keys: 10}}\nend: true\n", muster, args...)
+		return harness.RunProgram(t, nil,
+			"version: 1\nquotas: {/app/: {keys: 10}}\nend: true\n", harness.Muster, args...)
 	}
-	if r := apply(); r.code != 0 {
+	if r := apply(); r.Code != 0 {
 		t.Errorf("without authentication: got %+v", r)
 	}
 
-	enableAuth(t, m, "role add audit --for=auditor", "user add anne:pass", "user grant-role anne audit",
+	harness.EnableAuth(t, m, "role add audit --for=auditor", "user add anne:pass", "user grant-role anne audit",
 		"user add ben:pass")
 	for user, want := range map[string]int{"root:p": 0, "anne:pass": 0, "ben:pass": 1} {
-		if r := apply("--user", user); r.code != want {
+		if r := apply("--user", user); r.Code != want {
 			t.Errorf("%s: got %+v, want exit code %d", user, r, want)
 		}
 	}
@@ -230,13 +233,13 @@ func TestSettingsHaveAllQuotasOrFailThroughAProxy(t *testing.T) {
 
 func TestApplyKnowsItsCallerThroughAProxy(t *testing.T) {
 	t.Parallel()
-	m := startCluster(t, 1).Members[0]
-	proxy := startGRPCProxy(t, "--endpoints", m.Client)
-	mustCtl(t, proxy, "settings")
+	m := harness.StartCluster(t, 1).Members[0]
+	proxy := harness.StartGRPCProxy(t, "--endpoints", m.Client)
+	harness.MustCtl(t, proxy, "settings")
 
-	enableAuth(t, m, "user add anne:pass")
-	mustCtl(t, m.Client, "--user=root:p", "user", "grant-role", "anne", "root")
-	r := runProgram(t, nil, "version: 1\nholders: {anne: []}\nend: true\n",
-		muster, "ctl", "--endpoints", proxy, "--user=anne:pass", "apply", "-", "--yes")
-	requireText(t, r.stderr, "you would lose your own root role")
+	harness.EnableAuth(t, m, "user add anne:pass")
+	harness.MustCtl(t, m.Client, "--user=root:p", "user", "grant-role", "anne", "root")
+	r := harness.RunProgram(t, nil, "version: 1\nholders: {anne: []}\nend: true\n",
+		harness.Muster, "ctl", "--endpoints", proxy, "--user=anne:pass", "apply", "-", "--yes")
+	harness.RequireText(t, r.Stderr, "you would lose your own root role")
 }

@@ -1,4 +1,4 @@
-package e2e
+package security
 
 import (
 	"bufio"
@@ -14,14 +14,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
 func TestConsoleLoginWorksOnceAndLastsAtAnyMember(t *testing.T) {
 	t.Parallel()
 	const ttl = 6 * time.Second
-	c := startManaged(t, 2, fmt.Sprint("--auth-token-ttl=", ttl.Seconds()))
-	browser := &tls.Config{RootCAs: profileTLS(t, c.Profile("default")).RootCAs}
+	c := harness.StartManaged(t, 2, fmt.Sprint("--auth-token-ttl=", ttl.Seconds()))
+	browser := &tls.Config{RootCAs: harness.ProfileTLS(t, c.Profile("default")).RootCAs}
 	creator, other := c.Members[0].URL(c.Members[0].Client), c.Members[1].URL(c.Members[1].Client)
 	newCode := func() string {
 		_, code, _ := strings.Cut(strings.TrimSpace(c.Ctl(t, "console", "--endpoints="+creator)), "#login=")
@@ -29,20 +30,21 @@ func TestConsoleLoginWorksOnceAndLastsAtAnyMember(t *testing.T) {
 	}
 
 	code := newCode()
-	login, since := askConsole(t, browser, other+loginPath, "", code), time.Now()
+	login, since := harness.AskConsole(t, browser, other+harness.LoginPath, "", code), time.Now()
 	whoami := func(member string) {
 		t.Helper()
-		me := askConsole(t, browser, member+"/v1/inspect/whoami", login.Token, "")
+		me := harness.AskConsole(t, browser, member+"/v1/inspect/whoami", login.Token, "")
 		if me.User != "client:admin" || me.ReadOnly {
 			t.Fatalf("%s after %v: got %+v; the login was %+v", member, time.Since(since), me, login)
 		}
 	}
 	for _, member := range []string{creator, other} {
-		if again := askConsole(t, browser, member+loginPath, "", code); again.status != http.StatusGone {
+		again := harness.AskConsole(t, browser, member+harness.LoginPath, "", code)
+		if again.Status != http.StatusGone {
 			t.Errorf("second use at %s: got %+v", member, again)
 		}
 	}
-	eventually(t, "the browser has used one member for longer than the TTL", func() bool {
+	harness.Eventually(t, "the browser has used one member for longer than the TTL", func() bool {
 		whoami(other)
 		return time.Since(since) > ttl+time.Second
 	})
@@ -50,7 +52,8 @@ func TestConsoleLoginWorksOnceAndLastsAtAnyMember(t *testing.T) {
 
 	code = newCode()
 	c.Members[0].Kill()
-	if a := askConsole(t, browser, other+loginPath, "", code); a.status != http.StatusServiceUnavailable {
+	a := harness.AskConsole(t, browser, other+harness.LoginPath, "", code)
+	if a.Status != http.StatusServiceUnavailable {
 		t.Errorf("without the creator: got %+v", a)
 	}
 }
@@ -66,7 +69,7 @@ http {
 func TestStreamsPassThroughADefaultNginx(t *testing.T) {
 	prereq.Programs(t, "nginx")
 	t.Parallel()
-	m := newCluster(t, 1, "--unsafe-no-fsync", "--enable-v2").Members[0]
+	m := harness.NewCluster(t, 1, "--unsafe-no-fsync", "--enable-v2").Members[0]
 	m.Start(t)
 	dir := t.TempDir()
 	config := fmt.Appendf(nil, nginxConfig, m.URL(m.Client))
@@ -83,7 +86,7 @@ func TestStreamsPassThroughADefaultNginx(t *testing.T) {
 		return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(dir, "socket"))
 	}
 	proxy := &http.Transport{DisableKeepAlives: true, DialContext: dial}
-	eventually(t, "nginx listens", func() bool {
+	harness.Eventually(t, "nginx listens", func() bool {
 		conn, err := dial(t.Context(), "", "")
 		return err == nil && conn.Close() == nil
 	})
@@ -93,14 +96,14 @@ func TestStreamsPassThroughADefaultNginx(t *testing.T) {
 		{"GET", "/v2/keys/k?wait=true&stream=true", "", `"action"`},
 		{"GET", "/v1/services/web", "", "event:"},
 	} {
-		ctx, url := within(t, waitTimeout), "http://localhost"+s.path
-		q := must[*http.Request](t)(http.NewRequestWithContext(ctx, s.method, url, strings.NewReader(s.body)))
+		ctx, url := harness.Within(t, harness.WaitTimeout), "http://localhost"+s.path
+		q := harness.Must[*http.Request](t)(http.NewRequestWithContext(ctx, s.method, url, strings.NewReader(s.body)))
 		q.Header.Set("Accept", "text/event-stream")
 		r, err := proxy.RoundTrip(q)
 		if err != nil {
 			t.Fatalf("%s: %v", s.path, err)
 		}
-		runProgram(t, nil, "", muster, "ctl", "--endpoints", m.URL(m.Client), "put", "/k", "v")
+		harness.RunProgram(t, nil, "", harness.Muster, "ctl", "--endpoints", m.URL(m.Client), "put", "/k", "v")
 		lines, found := bufio.NewScanner(r.Body), false
 		for !found && lines.Scan() {
 			found = strings.Contains(lines.Text(), s.want)

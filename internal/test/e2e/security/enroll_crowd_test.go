@@ -1,4 +1,4 @@
-package e2e
+package security
 
 import (
 	"cmp"
@@ -25,6 +25,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/internal/testutil/speed"
 )
@@ -35,14 +36,15 @@ func TestManyHostsEnrollWhileNoOtherRequestFails(t *testing.T) {
 	t.Parallel()
 	hosts := cmp.Or(*enrollHosts, 50)
 	c := startWithDefaultTimeouts(t)
-	spec := must[[]byte](t)(json.Marshal(crowdSpec{
+	spec := harness.Must[[]byte](t)(json.Marshal(crowdSpec{
 		Token: c.Token(t, "--for=agent", "--uses="+strconv.Itoa(hosts)), Dir: t.TempDir(), Hosts: hosts,
 		Members: []string{c.Members[0].Client, c.Members[1].Client, c.Members[2].Client},
 	}))
-	stop, began := startBystanders(within(t, 2*crowdTimeout), t, c), time.Now()
-	crowd := start(t, program.NewOutput(), "", []string{crowdEnv + "=" + string(spec)}, must[string](t)(os.Executable()))
+	stop, began := startBystanders(harness.Within(t, 2*crowdTimeout), t, c), time.Now()
+	crowd := harness.Start(t, program.NewOutput(), "", []string{crowdEnv + "=" + string(spec)},
+		harness.Must[string](t)(os.Executable()))
 	if state := crowd.Wait(t, 2*crowdTimeout); !state.Success() {
-		t.Errorf("the hosts: %v:\n%s", state, tail(crowd.Log()))
+		t.Errorf("the hosts: %v:\n%s", state, harness.Tail(crowd.Log()))
 	}
 	took := time.Since(began)
 	stop()
@@ -63,28 +65,30 @@ const replacedPeer = "replacing the connection to peer"
 func TestReplacingTheCAsFailsNoRequest(t *testing.T) {
 	t.Parallel()
 	c := startWithDefaultTimeouts(t)
-	stop := startBystanders(within(t, 5*time.Minute), t, c)
+	stop := startBystanders(harness.Within(t, 5*time.Minute), t, c)
 	c.Ctl(t, "pki", "rotate", "--skip-lagging", "--grace=0s")
 	for _, m := range c.Members {
-		eventually(t, m.Name+" to replace its connections", func() bool { return strings.Count(m.Log(), replacedPeer) >= 2 })
+		harness.Eventually(t, m.Name+" to replace its connections", func() bool {
+			return strings.Count(m.Log(), replacedPeer) >= 2
+		})
 	}
 	stop()
 	for _, m := range c.Members {
 		if _, since, _ := strings.Cut(m.Log(), `"phase":"issuing"`); since == "" || strings.Contains(since, "lost connection to peer") {
-			t.Errorf("%s has missed a phase or lost a connection:\n%s", m.Name, tail(m.Log()))
+			t.Errorf("%s has missed a phase or lost a connection:\n%s", m.Name, harness.Tail(m.Log()))
 		}
 	}
 }
 
 // startWithDefaultTimeouts starts three members that a busy machine does not easily make elect.
-func startWithDefaultTimeouts(t *testing.T) *managedCluster {
+func startWithDefaultTimeouts(t *testing.T) *harness.ManagedCluster {
 	t.Helper()
-	return startManaged(t, 3, "--heartbeat-interval=100", "--election-timeout=1000")
+	return harness.StartManaged(t, 3, "--heartbeat-interval=100", "--election-timeout=1000")
 }
 
 // startBystanders keeps a certificate user and a password user busy on each member, until stop is
 // called. Any failure of theirs fails the test.
-func startBystanders(ctx context.Context, t *testing.T, c *managedCluster) (stop func()) {
+func startBystanders(ctx context.Context, t *testing.T, c *harness.ManagedCluster) (stop func()) {
 	t.Helper()
 	c.Ctl(t, "role", "add", "app")
 	c.Ctl(t, "role", "grant-permission", "app", "readwrite", "app/", "--prefix")
@@ -92,7 +96,7 @@ func startBystanders(ctx context.Context, t *testing.T, c *managedCluster) (stop
 	c.Ctl(t, "user", "grant-role", "anne", "app")
 	c.Ctl(t, "enroll", "--profile=app", "--enroll-file="+c.TokenFile(t, "--for=client", "--name=app", "--role=app"))
 	var working sync.WaitGroup
-	done, certificate := make(chan struct{}), profileTLS(t, c.Profile("app"))
+	done, certificate := make(chan struct{}), harness.ProfileTLS(t, c.Profile("app"))
 	stop = sync.OnceFunc(func() {
 		close(done)
 		working.Wait()
@@ -184,22 +188,25 @@ type bystander struct {
 }
 
 // newBystander logs in unless login is nil, and opens the streams.
-func newBystander(ctx context.Context, t *testing.T, m *Member, name string, config *tls.Config, login *pb.AuthenticateRequest) *bystander {
+func newBystander(
+	ctx context.Context, t *testing.T, m *harness.Member, name string,
+	config *tls.Config, login *pb.AuthenticateRequest,
+) *bystander {
 	t.Helper()
-	conn := must[*grpc.ClientConn](t)(dialWithoutRetries(m.Client, config))
+	conn := harness.Must[*grpc.ClientConn](t)(dialWithoutRetries(m.Client, config))
 	t.Cleanup(func() { conn.Close() })
 	if login != nil {
-		r := must[*pb.AuthenticateResponse](t)(pb.NewAuthClient(conn).Authenticate(ctx, login))
+		r := harness.Must[*pb.AuthenticateResponse](t)(pb.NewAuthClient(conn).Authenticate(ctx, login))
 		ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, r.Token)
 	}
 	b, leases := &bystander{ctx: ctx, key: []byte("app/" + m.Name + "/" + name), kv: pb.NewKVClient(conn)}, pb.NewLeaseClient(conn)
-	b.lease = must[*pb.LeaseGrantResponse](t)(leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 15})).ID
-	b.renewal = must[pb.Lease_LeaseKeepAliveClient](t)(leases.LeaseKeepAlive(ctx))
-	b.watch = must[pb.Watch_WatchClient](t)(pb.NewWatchClient(conn).Watch(ctx))
+	b.lease = harness.Must[*pb.LeaseGrantResponse](t)(leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 15})).ID
+	b.renewal = harness.Must[pb.Lease_LeaseKeepAliveClient](t)(leases.LeaseKeepAlive(ctx))
+	b.watch = harness.Must[pb.Watch_WatchClient](t)(pb.NewWatchClient(conn).Watch(ctx))
 	if err := b.watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: b.key}}}); err != nil {
 		t.Fatal(err)
 	}
-	if r := must[*pb.WatchResponse](t)(b.watch.Recv()); !r.Created || r.Canceled {
+	if r := harness.Must[*pb.WatchResponse](t)(b.watch.Recv()); !r.Created || r.Canceled {
 		t.Fatalf("%s: the watch was not created: %v", b.key, r)
 	}
 	return b

@@ -1,4 +1,4 @@
-package e2e
+package security
 
 import (
 	"slices"
@@ -6,53 +6,61 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
 func TestALinkNeedsOnlyTwoTokens(t *testing.T) {
 	t.Parallel()
-	us, eu := startManaged(t, 1), startManaged(t, 1)
-	if r := us.TryCtl(t, "token", "create", "--for=link", "--dc=eu", "--writer"); r.code == 0 || !strings.Contains(r.stderr, "--own-dc") {
+	us, eu := harness.StartManaged(t, 1), harness.StartManaged(t, 1)
+	r := us.TryCtl(t, "token", "create", "--for=link", "--dc=eu", "--writer")
+	if r.Code == 0 || !strings.Contains(r.Stderr, "--own-dc") {
 		t.Errorf("a writer's token in an unnamed cluster: %+v", r)
 	}
 	source := eu.TokenFile(t, "--for=link", "--dc=us", "--keys=/config/", "--uses=2")
 	local := us.TokenFile(t, "--for=link", "--dc=eu", "--writer", "--own-dc=us", "--keys=/eu/", "--uses=2")
-	first, second, metrics := t.TempDir(), t.TempDir(), freePort(t)
-	launch := func(env []string, args ...string) *process {
-		p := start(t, program.NewOutput(), "", env, muster, slices.Concat([]string{"link", "eu"}, args)...)
+	first, second, metrics := t.TempDir(), t.TempDir(), harness.FreePort(t)
+	launch := func(env []string, args ...string) *harness.Process {
+		p := harness.Start(t, program.NewOutput(), "", env, harness.Muster,
+			slices.Concat([]string{"link", "eu"}, args)...)
 		t.Cleanup(func() {
 			if t.Failed() {
-				t.Logf("log of the link:\n%s", tail(p.Log()))
+				t.Logf("log of the link:\n%s", harness.Tail(p.Log()))
 			}
 		})
 		return p
 	}
-	stop := func(p *process) {
+	stop := func(p *harness.Process) {
 		p.Signal(t, syscall.SIGTERM)
-		p.Wait(t, waitTimeout)
+		p.Wait(t, harness.WaitTimeout)
 	}
 	replicates := func(value string) {
 		t.Helper()
 		eu.Ctl(t, "put", "/config/limit", value)
-		eventually(t, value+" is replicated", func() bool { return us.Ctl(t, "get", "/eu/limit", "--print-value-only") == value+"\n" })
+		harness.Eventually(t, value+" is replicated", func() bool {
+			return us.Ctl(t, "get", "/eu/limit", "--print-value-only") == value+"\n"
+		})
 	}
 	flags := []string{"--data-dir", first, "--keys=/config/=/eu/", "--name=a"}
 
 	swapped := launch(nil, append(flags, "--enroll-file", source, "--from-enroll-file", local)...)
-	swapped.Wait(t, waitTimeout)
-	wantText(t, swapped.Log(), "the tokens are swapped")
+	swapped.Wait(t, harness.WaitTimeout)
+	harness.WantText(t, swapped.Log(), "the tokens are swapped")
 
 	active := launch(nil, append(flags, "--enroll-file", local, "--from-enroll-file", source, "--metrics-listen", metrics)...)
 	replicates("1")
-	eventually(t, "both replicas are current", func() bool { return strings.Count(us.Ctl(t, "dc", "list"), "eu, current") == 2 })
-	wantText(t, us.Ctl(t, "dc", "list"), "(certificates valid until 2")
-	wantText(t, mustRequest(t, "", "GET", metrics+"/metrics", ""), expiryMetric("client"), expiryMetric("ca"), expiryMetric("source"), expiryMetric("source-ca"))
+	harness.Eventually(t, "both replicas are current", func() bool {
+		return strings.Count(us.Ctl(t, "dc", "list"), "eu, current") == 2
+	})
+	harness.WantText(t, us.Ctl(t, "dc", "list"), "(certificates valid until 2")
+	harness.WantText(t, harness.MustRequest(t, "", "GET", metrics+"/metrics", ""), harness.ExpiryMetric("client"),
+		harness.ExpiryMetric("ca"), harness.ExpiryMetric("source"), harness.ExpiryMetric("source-ca"))
 
 	standby := launch([]string{
 		"MUSTER_LINK_DATA_DIR=" + second, "MUSTER_LINK_KEYS=/config/=/eu/", "MUSTER_LINK_NAME=b",
-		"MUSTER_LINK_ENROLL_FILE=" + local, "MUSTER_FROM_ENROLL_TOKEN=" + string(read(t, source)),
+		"MUSTER_LINK_ENROLL_FILE=" + local, "MUSTER_FROM_ENROLL_TOKEN=" + string(harness.Read(t, source)),
 	})
-	standby.Await(t, waitTimeout, "standing by")
+	standby.Await(t, harness.WaitTimeout, "standing by")
 	stop(active)
 	replicates("2")
 	stop(standby)
@@ -60,8 +68,8 @@ func TestALinkNeedsOnlyTwoTokens(t *testing.T) {
 	us.Ctl(t, "identity", "revoke", "link:copy-eu.a")
 	eu.Ctl(t, "identity", "revoke", "link:link-us.a")
 	revoked := launch(nil, append(flags, "--enroll-file", local, "--from-enroll-file", source)...)
-	revoked.Wait(t, waitTimeout)
-	wantText(t, revoked.Log(), "the local cluster refuses the link", "link:copy-eu.a was revoked")
+	revoked.Wait(t, harness.WaitTimeout)
+	harness.WantText(t, revoked.Log(), "the local cluster refuses the link", "link:copy-eu.a was revoked")
 	active = launch(nil, append(flags,
 		"--enroll-file", us.TokenFile(t, "--for=link", "--dc=eu", "--writer", "--name=copy-eu.a"),
 		"--from-enroll-file", eu.TokenFile(t, "--for=link", "--dc=us", "--name=link-us.a"))...)
@@ -69,7 +77,7 @@ func TestALinkNeedsOnlyTwoTokens(t *testing.T) {
 
 	eu.Ctl(t, "identity", "revoke", "link:link-us.a")
 	var listed string
-	eventually(t, "both replicas name the revocation", func() bool {
+	harness.Eventually(t, "both replicas name the revocation", func() bool {
 		listed = us.Ctl(t, "dc", "list")
 		return strings.Count(listed, "eu refuses the link") == 2
 	})
@@ -83,8 +91,9 @@ func TestALinkNeedsOnlyTwoTokens(t *testing.T) {
 
 	active = launch(nil, flags...)
 	replicates("4")
-	wantText(t, us.Ctl(t, "dc", "forget", "eu"), "identity revoke link:copy-eu.a", "identity revoke link:copy-eu.b")
-	if state := active.Wait(t, waitTimeout); !state.Success() {
+	harness.WantText(t, us.Ctl(t, "dc", "forget", "eu"), "identity revoke link:copy-eu.a",
+		"identity revoke link:copy-eu.b")
+	if state := active.Wait(t, harness.WaitTimeout); !state.Success() {
 		t.Errorf("the forgotten link ended with %v", state)
 	}
 }

@@ -1,4 +1,4 @@
-package e2e
+package security
 
 import (
 	"bufio"
@@ -19,21 +19,11 @@ import (
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/identity/certclock"
 	"github.com/musterhq/muster/internal/identity/profile"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/paste"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
-
-// failedStart runs a member that must refuse to start, and requires its error to contain want.
-// It returns the error.
-func (c *managedCluster) failedStart(t *testing.T, env []string, m *Member, want string, args ...string) string {
-	t.Helper()
-	r := runProgram(t, env, "", muster, c.serverArgs(m, slices.Concat(listenFlags(m), args)...)...)
-	if r.code == 0 || !strings.Contains(r.stderr, want) {
-		t.Fatalf("%s %v: exit code %d, want an error with %q:\n%s", m.Name, args, r.code, want, r.stderr)
-	}
-	return r.stderr
-}
 
 func requireMissing(t *testing.T, path string) {
 	t.Helper()
@@ -43,9 +33,9 @@ func requireMissing(t *testing.T, path string) {
 }
 
 // openTo returns an idle HTTP connection that m has already served.
-func openTo(t *testing.T, m *Member, config *tls.Config) *tls.Conn {
+func openTo(t *testing.T, m *harness.Member, config *tls.Config) *tls.Conn {
 	t.Helper()
-	conn := must[*tls.Conn](t)(tls.Dial("tcp", m.Client, config))
+	conn := harness.Must[*tls.Conn](t)(tls.Dial("tcp", m.Client, config))
 	t.Cleanup(func() { conn.Close() })
 	if !serves(conn) {
 		t.Fatalf("%s does not serve a new connection", m.Name)
@@ -55,7 +45,7 @@ func openTo(t *testing.T, m *Member, config *tls.Config) *tls.Conn {
 
 // serves reports whether an HTTP connection is still open.
 func serves(conn net.Conn) bool {
-	conn.SetDeadline(time.Now().Add(waitTimeout))
+	conn.SetDeadline(time.Now().Add(harness.WaitTimeout))
 	io.WriteString(conn, "GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n")
 	r, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	return err == nil && r.Body.Close() == nil
@@ -63,15 +53,17 @@ func serves(conn net.Conn) bool {
 
 func TestInitServesCertificateAndPasswordUsers(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
+	c := harness.StartManaged(t, 1)
 	m, admin := c.Members[0], c.Profile("default")
 	ca, cert, key := filepath.Join(admin, "ca.crt"), filepath.Join(admin, "client.crt"), filepath.Join(admin, "client.key")
 	c.Ctl(t, "user", "add", "anne:secret")
 	c.Ctl(t, "user", "grant-role", "anne", "root")
 
-	etcd := buildEtcdctl(t)
+	etcd := harness.BuildEtcdctl(t)
 	for _, login := range [][]string{{"--cert", cert, "--key", key}, {"--user", "anne:secret"}} {
-		if r := runProgram(t, nil, "", etcd, slices.Concat([]string{"--endpoints", m.URL(m.Client), "--cacert", ca, "put", "k", "v"}, login)...); r.code != 0 {
+		r := harness.RunProgram(t, nil, "", etcd,
+			slices.Concat([]string{"--endpoints", m.URL(m.Client), "--cacert", ca, "put", "k", "v"}, login)...)
+		if r.Code != 0 {
 			t.Errorf("etcdctl %v: %+v", login, r)
 		}
 	}
@@ -85,20 +77,22 @@ func TestInitServesCertificateAndPasswordUsers(t *testing.T) {
 		{nil, "user name is empty"},
 		{[]string{"--user", "root:"}, "password"},
 	} {
-		r := runProgram(t, nil, "", curl, append([]string{"-sS", "--cacert", ca, m.URL(m.Client) + "/v3/kv/range", "-d", `{"key":"aw=="}`}, login.args...)...)
-		if !strings.Contains(r.stdout, login.want) {
+		r := harness.RunProgram(t, nil, "", curl,
+			append([]string{"-sS", "--cacert", ca, m.URL(m.Client) + "/v3/kv/range", "-d", `{"key":"aw=="}`},
+				login.args...)...)
+		if !strings.Contains(r.Stdout, login.want) {
 			t.Errorf("curl %v: %+v, want %s", login.args, r, login.want)
 		}
 	}
 
 	// Revoking the administrator closes its connections, and repeating --init does not undo that.
-	conn := openTo(t, m, profileTLS(t, admin))
+	conn := openTo(t, m, harness.ProfileTLS(t, admin))
 	c.Ctl(t, "--profile=none", "--endpoints", m.URL(m.Client), "--cacert", ca, "--user", "anne:secret", "identity", "revoke", "client:admin", "--force")
 	cluster.Eventually(t, 2*time.Second, 20*time.Millisecond, "the revoked connection to close", func() bool { return !serves(conn) })
 	m.Stop(t)
 	c.Launch(t, m, "--init="+m.Client)
 	m.AwaitReady(t)
-	if r := c.TryCtl(t, "get", "k"); r.code == 0 || !strings.Contains(r.stderr, "revoked") {
+	if r := c.TryCtl(t, "get", "k"); r.Code == 0 || !strings.Contains(r.Stderr, "revoked") {
 		t.Errorf("the revoked administrator: %+v", r)
 	}
 	m.Stop(t)
@@ -112,7 +106,7 @@ func TestInitServesCertificateAndPasswordUsers(t *testing.T) {
 
 func TestManagedClusterReturnsAfter400Days(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 3)
+	c := harness.StartManaged(t, 3)
 	c.Ctl(t, "put", "k", "v")
 	for _, m := range c.Members {
 		m.Kill()
@@ -140,75 +134,79 @@ func TestManagedClusterReturnsAfter400Days(t *testing.T) {
 
 func TestFounderThatLostItsDiskReturnsWithAToken(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 3)
+	c := harness.StartManaged(t, 3)
 	m := c.Members[0]
 	c.Ctl(t, "put", "k", "v")
-	eventually(t, "the admin profile to list all members", func() bool {
-		return len(must[*profile.Profile](t)(profile.Open(c.Profile("default"))).Endpoints()) == 3
+	harness.Eventually(t, "the admin profile to list all members", func() bool {
+		return len(harness.Must[*profile.Profile](t)(profile.Open(c.Profile("default"))).Endpoints()) == 3
 	})
 	unnamed := c.TokenFile(t, "--for=member")
 	m.Kill()
 	os.RemoveAll(m.Dir)
 
-	named := c.AdvisedToken(t, c.failedStart(t, c.Environ(), m, "which answers", "--init="+m.Client))
-	c.failedStart(t, homeEnv(t.TempDir()), m, "connects to the peer port", "--init="+m.Client)
-	c.failedStart(t, nil, m, "--name m0", "--enroll-file="+unnamed)
-	taken := must[net.Listener](t)(net.Listen("tcp", m.Client))
-	c.failedStart(t, nil, m, "address already in use", "--enroll-file="+named, "--listen-client-urls="+m.URL(m.Client))
+	named := c.AdvisedToken(t, c.FailedStart(t, c.Environ(), m, "which answers", "--init="+m.Client))
+	c.FailedStart(t, harness.HomeEnv(t.TempDir()), m, "connects to the peer port", "--init="+m.Client)
+	c.FailedStart(t, nil, m, "--name m0", "--enroll-file="+unnamed)
+	taken := harness.Must[net.Listener](t)(net.Listen("tcp", m.Client))
+	c.FailedStart(t, nil, m, "address already in use", "--enroll-file="+named, "--listen-client-urls="+m.URL(m.Client))
 	taken.Close()
 	requireMissing(t, m.Dir)
 
-	c.Launch(t, m, slices.Concat(listenFlags(m), []string{"--enroll-file=" + named})...)
+	c.Launch(t, m, slices.Concat(harness.ListenFlags(m), []string{"--enroll-file=" + named})...)
 	m.AwaitReady(t)
 	if got := c.Ctl(t, "--endpoints", m.URL(m.Client), "get", "k", "--print-value-only"); got != "v\n" {
 		t.Errorf("the member returns %q", got)
 	}
-	if token := strings.TrimSpace(string(read(t, named))); strings.Contains(m.Output.String(), token) {
+	if token := strings.TrimSpace(string(harness.Read(t, named))); strings.Contains(m.Output.String(), token) {
 		t.Error("the token was logged")
 	}
-	fourth := newMember(t, "m0")
+	fourth := harness.NewMember(t, "m0")
 	fourth.Scheme = "https"
-	c.failedStart(t, nil, fourth, "used", "--enroll-file="+named)
+	c.FailedStart(t, nil, fourth, "used", "--enroll-file="+named)
 	requireMissing(t, fourth.Dir)
 
 	// The profile stops listing a founder that was removed, but still remembers it.
 	m.Kill()
 	os.RemoveAll(m.Dir)
 	other := c.Members[1]
-	eventually(t, "the founder's removal", func() bool {
+	harness.Eventually(t, "the founder's removal", func() bool {
 		client := []string{"ctl", "--endpoints=" + other.URL(other.Client), "--profile=" + c.Profile("default")}
-		for line := range strings.Lines(runProgram(t, nil, "", muster, append(client, "member", "list")...).stdout) {
+		for line := range strings.Lines(harness.RunProgram(t, nil, "", harness.Muster,
+			append(client, "member", "list")...).Stdout) {
 			id, _, _ := strings.Cut(line, ",")
 			if strings.Contains(line, m.URL(m.Client)) {
-				runProgram(t, nil, "", muster, append(client, "member", "remove", id)...)
+				harness.RunProgram(t, nil, "", harness.Muster, append(client, "member", "remove", id)...)
 			}
 		}
-		runProgram(t, nil, "", muster, append(client, "profile", "renew")...)
-		return !slices.Contains(must[*profile.Profile](t)(profile.Open(c.Profile("default"))).Endpoints(), m.URL(m.Client))
+		harness.RunProgram(t, nil, "", harness.Muster, append(client, "profile", "renew")...)
+		return !slices.Contains(harness.Must[*profile.Profile](t)(profile.Open(c.Profile("default"))).Endpoints(),
+			m.URL(m.Client))
 	})
-	c.failedStart(t, nil, m, "which answers", "--init="+m.Client, "--admin-profile="+c.Profile("default"))
+	c.FailedStart(t, nil, m, "which answers", "--init="+m.Client, "--admin-profile="+c.Profile("default"))
 }
 
 func TestRetiringACAClosesOnlyItsManualCertificates(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 2)
+	c := harness.StartManaged(t, 2)
 	m := c.Members[0]
-	config := profileTLS(t, c.Profile("default"))
+	config := harness.ProfileTLS(t, c.Profile("default"))
 	enrolled := openTo(t, m, config)
 
-	ring := must[*keyring.Keyring](t)(keyring.Open(keyring.Dir(m.Dir)))
-	issued := must[*pki.Issued](t)(ring.ClientCA().Issue(pki.Request{CommonName: "anne", Valid: time.Hour}))
+	ring := harness.Must[*keyring.Keyring](t)(keyring.Open(keyring.Dir(m.Dir)))
+	issued := harness.Must[*pki.Issued](t)(ring.ClientCA().Issue(pki.Request{CommonName: "anne", Valid: time.Hour}))
 	cert, key := filepath.Join(t.TempDir(), "crt"), filepath.Join(t.TempDir(), "key")
 	if err := issued.Save(cert, key); err != nil {
 		t.Fatal(err)
 	}
 	config = config.Clone()
-	config.Certificates = []tls.Certificate{must[tls.Certificate](t)(tls.LoadX509KeyPair(cert, key))}
+	config.Certificates = []tls.Certificate{harness.Must[tls.Certificate](t)(tls.LoadX509KeyPair(cert, key))}
 	manual := openTo(t, m, config)
 
 	c.Ctl(t, "pki", "rotate", "--skip-lagging", "--grace=0s")
-	eventually(t, "the connection with a manual certificate to close", func() bool { return !serves(manual) })
-	eventually(t, "the old peer connections to close", func() bool { return strings.Contains(m.Log(), replacedPeer) })
+	harness.Eventually(t, "the connection with a manual certificate to close", func() bool { return !serves(manual) })
+	harness.Eventually(t, "the old peer connections to close", func() bool {
+		return strings.Contains(m.Log(), replacedPeer)
+	})
 	if !serves(enrolled) {
 		t.Error("the connection of an enrolled identity was closed")
 	}
@@ -217,7 +215,7 @@ func TestRetiringACAClosesOnlyItsManualCertificates(t *testing.T) {
 
 func TestRestoredMembersStartWithTheirUsualCommands(t *testing.T) {
 	t.Parallel()
-	c, dir := startManaged(t, 3), t.TempDir()
+	c, dir := harness.StartManaged(t, 3), t.TempDir()
 	snapshot, token := filepath.Join(dir, "snapshot"), c.TokenFile(t, "--for=member")
 	c.Ctl(t, "put", "k", "v")
 	c.Ctl(t, "--endpoints", c.Members[0].URL(c.Members[0].Client), "snapshot", "save", snapshot)
@@ -233,7 +231,7 @@ func TestRestoredMembersStartWithTheirUsualCommands(t *testing.T) {
 	for i, m := range c.Members {
 		restored := c.TryCtl(t, "snapshot", "restore", snapshot, "--data-dir", m.Dir, "--name", m.Name,
 			"--initial-advertise-peer-urls", m.URL(m.Peer), "--initial-cluster", strings.Join(initial, ","))
-		sh.Run(t, paste.Command(t, restored.stderr, "muster pki import", "FILE", "ca.age --passphrase-file passphrase"))
+		sh.Run(t, paste.Command(t, restored.Stderr, "muster pki import", "FILE", "ca.age --passphrase-file passphrase"))
 		// The ports of a test are not adjacent.
 		c.Launch(t, m, append(usual[i], "--listen-client-urls="+m.URL(m.Client))...)
 	}
@@ -243,7 +241,7 @@ func TestRestoredMembersStartWithTheirUsualCommands(t *testing.T) {
 			t.Errorf("%s is not listed as before:\n%s", m.Name, out)
 		}
 	}
-	wantText(t, sh.Run(t, "muster ctl get k && muster ctl user list"), "k\nv\n", "root")
+	harness.WantText(t, sh.Run(t, "muster ctl get k && muster ctl user list"), "k\nv\n", "root")
 	for _, m := range c.Members {
 		m.Kill()
 	}
@@ -255,15 +253,16 @@ func TestRestoredMembersStartWithTheirUsualCommands(t *testing.T) {
 
 func TestSingleMemberMovesAndMovesBack(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
-	m, other := c.Members[0], newMember(t, "m0")
+	c := harness.StartManaged(t, 1)
+	m, other := c.Members[0], harness.NewMember(t, "m0")
 	other.Scheme = "https"
-	for _, to := range []*Member{other, m} {
+	for _, to := range []*harness.Member{other, m} {
 		m.Kill()
-		c.Launch(t, m, append(listenFlags(to), "--init="+to.Client)...)
+		c.Launch(t, m, append(harness.ListenFlags(to), "--init="+to.Client)...)
 		m.AwaitReady(t)
-		eventually(t, "the admin profile to follow", func() bool {
-			return slices.Contains(must[*profile.Profile](t)(profile.Open(c.Profile("default"))).Endpoints(), to.URL(to.Client))
+		harness.Eventually(t, "the admin profile to follow", func() bool {
+			return slices.Contains(harness.Must[*profile.Profile](t)(profile.Open(c.Profile("default"))).Endpoints(),
+				to.URL(to.Client))
 		})
 		if out := c.Ctl(t, "member", "list"); !strings.Contains(out, to.URL(to.Peer)) {
 			t.Errorf("the peer URL is not %s: %s", to.Peer, out)
@@ -273,35 +272,35 @@ func TestSingleMemberMovesAndMovesBack(t *testing.T) {
 
 func TestOutdatedKeyringWithoutDataYieldsToAToken(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
-	m, old := c.NewMember(t), must[*keyring.Keyring](t)(keyring.Open(keyring.Dir(c.Members[0].Dir)))
-	must[*keyring.Keyring](t)(keyring.Install(keyring.Dir(m.Dir), old.Export()))
+	c := harness.StartManaged(t, 1)
+	m, old := c.NewMember(t), harness.Must[*keyring.Keyring](t)(keyring.Open(keyring.Dir(c.Members[0].Dir)))
+	harness.Must[*keyring.Keyring](t)(keyring.Install(keyring.Dir(m.Dir), old.Export()))
 	c.Ctl(t, "pki", "rotate", "--skip-lagging", "--grace=0s")
 
-	c.failedStart(t, nil, m, "is for the name m9", "--enroll-file="+c.TokenFile(t, "--for=member", "--name=m9"))
-	must[*keyring.Keyring](t)(keyring.Open(keyring.Dir(m.Dir)))
+	c.FailedStart(t, nil, m, "is for the name m9", "--enroll-file="+c.TokenFile(t, "--for=member", "--name=m9"))
+	harness.Must[*keyring.Keyring](t)(keyring.Open(keyring.Dir(m.Dir)))
 	token := "--enroll-file=" + c.TokenFile(t, "--for=member")
-	c.Launch(t, m, append(listenFlags(m), token)...)
+	c.Launch(t, m, append(harness.ListenFlags(m), token)...)
 	m.AwaitReady(t)
 
-	wiped := newMember(t, m.Name)
+	wiped := harness.NewMember(t, m.Name)
 	wiped.Scheme = "https"
-	c.failedStart(t, nil, wiped, "--for member --name m1", token)
+	c.FailedStart(t, nil, wiped, "--for member --name m1", token)
 }
 
 func TestSnapshotIsRestoredBesideAKeyring(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
+	c := harness.StartManaged(t, 1)
 	m, snapshot := c.Members[0], filepath.Join(t.TempDir(), "snapshot")
 	c.Ctl(t, "put", "k", "v")
 	c.Ctl(t, "snapshot", "save", snapshot)
 	m.Kill()
-	ring := must[*keyring.Keyring](t)(keyring.Open(keyring.Dir(m.Dir)))
+	ring := harness.Must[*keyring.Keyring](t)(keyring.Open(keyring.Dir(m.Dir)))
 	os.RemoveAll(m.Dir)
-	must[*keyring.Keyring](t)(keyring.Install(keyring.Dir(m.Dir), ring.Export()))
-	c.Ctl(t, "snapshot", "restore", snapshot, "--data-dir", m.Dir, restoreElsewhere(t))
+	harness.Must[*keyring.Keyring](t)(keyring.Install(keyring.Dir(m.Dir), ring.Export()))
+	c.Ctl(t, "snapshot", "restore", snapshot, "--data-dir", m.Dir, harness.RestoreElsewhere(t))
 
-	c.Launch(t, m, slices.Concat(listenFlags(m), []string{"--init=" + m.Client})...)
+	c.Launch(t, m, slices.Concat(harness.ListenFlags(m), []string{"--init=" + m.Client})...)
 	m.AwaitReady(t)
 	if got := c.Ctl(t, "get", "k", "--print-value-only"); got != "v\n" || strings.Contains(m.Log(), "Created a secure cluster") {
 		t.Errorf("the restored member returns %q, or reports a new cluster", got)

@@ -1,4 +1,4 @@
-package e2e
+package security
 
 import (
 	"context"
@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
@@ -48,7 +49,7 @@ const (
 func withExposureSite(t *testing.T, test func(exposureSite)) {
 	t.Parallel()
 	cluster.WithNetwork(t, "", func(*cluster.Production) {
-		runProgram(t, nil, "", "ip", "address", "add", "192.0.2.1/32", "dev", "lo").says(t, 0)
+		harness.RunProgram(t, nil, "", "ip", "address", "add", "192.0.2.1/32", "dev", "lo").Says(t, 0)
 		test(exposureSite{t, t.TempDir(), cluster.NewPKI(t, "m1")})
 	})
 }
@@ -60,48 +61,48 @@ func (s exposureSite) args(line string) []string {
 	).Replace(line))
 }
 
-func (s exposureSite) run(line string) result {
+func (s exposureSite) run(line string) harness.Result {
 	s.Helper()
-	return runProgram(s.T, []string{"HOME=" + s.dir}, "", muster, s.args(line)...)
+	return harness.RunProgram(s.T, []string{"HOME=" + s.dir}, "", harness.Muster, s.args(line)...)
 }
 
 func (s exposureSite) ok(lines ...string) {
 	s.Helper()
 	for _, line := range lines {
-		s.run(line).says(s.T, 0)
+		s.run(line).Says(s.T, 0)
 	}
 }
 
 func (s exposureSite) prints(line, want string) {
 	s.Helper()
-	if r := s.run(line); !strings.Contains(r.stdout, want) {
-		s.Errorf("%s: got %q and %q, want %q", line, r.stdout, r.stderr, want)
+	if r := s.run(line); !strings.Contains(r.Stdout, want) {
+		s.Errorf("%s: got %q and %q, want %q", line, r.Stdout, r.Stderr, want)
 	}
 }
 
 // serve starts a program, and waits until it is ready. The line may begin with one variable.
-func (s exposureSite) serve(line string) *process {
+func (s exposureSite) serve(line string) *harness.Process {
 	s.Helper()
-	path, args, env := muster, s.args(line), []string{"HOME=" + s.dir}
+	path, args, env := harness.Muster, s.args(line), []string{"HOME=" + s.dir}
 	if strings.Contains(args[0], "=") {
 		env, args = append(env, args[0]), args[1:]
 	}
 	if args[0] == "etcd" {
 		path, args = s.etcd(), args[1:]
 	}
-	p := start(s.T, program.NewOutput(), s.dir, env, path, args...)
+	p := harness.Start(s.T, program.NewOutput(), s.dir, env, path, args...)
 	ready := cluster.ReadyLine
 	if slices.Contains([]string{"agent", "gateway", "grpc-proxy"}, args[0]) {
 		ready = "agent is ready"
 	}
-	p.Await(s.T, waitTimeout, ready)
+	p.Await(s.T, harness.WaitTimeout, ready)
 	return p
 }
 
 // etcd returns the path of the program under the name etcd.
 func (s exposureSite) etcd() string {
 	path := filepath.Join(s.TempDir(), "etcd")
-	if err := os.Symlink(muster, path); err != nil {
+	if err := os.Symlink(harness.Muster, path); err != nil {
 		s.Fatal(err)
 	}
 	return path
@@ -110,7 +111,7 @@ func (s exposureSite) etcd() string {
 // seed runs a member on loopback until it has stored the key a.
 func (s exposureSite) seed(then ...string) {
 	s.Helper()
-	defer s.serve(exposedMember).Terminate(s.T, waitTimeout)
+	defer s.serve(exposedMember).Terminate(s.T, harness.WaitTimeout)
 	s.ok(append([]string{"ctl put a secret"}, then...)...)
 }
 
@@ -132,7 +133,7 @@ func (s exposureSite) dial(scheme string) *grpc.ClientConn {
 	if scheme == "https" {
 		security = credentials.NewTLS(anyCertificate)
 	}
-	conn := must[*grpc.ClientConn](s.T)(grpc.NewClient(exposedPort, grpc.WithTransportCredentials(security)))
+	conn := harness.Must[*grpc.ClientConn](s.T)(grpc.NewClient(exposedPort, grpc.WithTransportCredentials(security)))
 	s.Cleanup(func() { conn.Close() })
 	return conn
 }
@@ -154,8 +155,8 @@ func watchKey(ctx context.Context, conn *grpc.ClientConn) (pb.Watch_WatchClient,
 
 // request returns an error with the response's body, unless the request was served.
 func (s exposureSite) request(method, url, body string, header ...string) error {
-	ctx := within(s.T, waitTimeout)
-	q := must[*http.Request](s.T)(http.NewRequestWithContext(ctx, method, url, strings.NewReader(body)))
+	ctx := harness.Within(s.T, harness.WaitTimeout)
+	q := harness.Must[*http.Request](s.T)(http.NewRequestWithContext(ctx, method, url, strings.NewReader(body)))
 	for i := 0; i < len(header); i += 2 {
 		q.Header.Set(header[i], header[i+1])
 	}
@@ -172,7 +173,7 @@ func (s exposureSite) request(method, url, body string, header ...string) error 
 }
 
 func (s exposureSite) watchOverWebSocket(base string) error {
-	ctx := within(s.T, waitTimeout)
+	ctx := harness.Within(s.T, harness.WaitTimeout)
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: anyCertificate}}
 	defer client.CloseIdleConnections()
 	conn, r, err := websocket.Dial(ctx, base+"/v3/watch", &websocket.DialOptions{HTTPClient: client})
@@ -205,7 +206,7 @@ func (s exposureSite) anonymousReads(scheme string, withGRPC bool) map[string]er
 		"WebSocket":   s.watchOverWebSocket(base),
 	}
 	if withGRPC {
-		conn, ctx := s.dial(scheme), within(s.T, waitTimeout)
+		conn, ctx := s.dial(scheme), harness.Within(s.T, harness.WaitTimeout)
 		defer conn.Close()
 		_, results["gRPC"] = pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("a"), Serializable: true})
 		_, results["watch"] = watchKey(ctx, conn)
@@ -255,8 +256,8 @@ func TestNoStartServesAnAnonymousNetworkClient(t *testing.T) {
 			return ""
 		},
 		"imported": func(s exposureSite) string {
-			s.ok("import " + unpackEtcd(s.T, "testdata/etcd/killed-3.5.36.tar.bz2") + founding)
-			defer s.serve(exposedMember).Terminate(s.T, waitTimeout)
+			s.ok("import " + harness.UnpackEtcd(s.T, "../etcd/testdata/etcd/killed-3.5.36.tar.bz2") + founding)
+			defer s.serve(exposedMember).Terminate(s.T, harness.WaitTimeout)
 			s.ok("ctl --user root:secret auth disable")
 			return ""
 		},
@@ -280,7 +281,7 @@ func TestNoStartServesAnAnonymousNetworkClient(t *testing.T) {
 						if err := s.request("GET", "https://"+exposedPort+"/health", ""); err != nil {
 							s.Errorf("the health check: %v", err)
 						}
-						member.Terminate(t, waitTimeout)
+						member.Terminate(t, harness.WaitTimeout)
 					}
 				}
 				s.serve(exposedMember + flags)
@@ -292,7 +293,7 @@ func TestNoStartServesAnAnonymousNetworkClient(t *testing.T) {
 						!strings.HasPrefix(err.Error(), "404") {
 						s.Errorf("%s, /livez: got %v, want success or 404", line, err)
 					}
-					proxy.Terminate(t, waitTimeout)
+					proxy.Terminate(t, harness.WaitTimeout)
 				}
 			})
 		}
@@ -329,7 +330,7 @@ func (s exposureSite) checkRefusedStarts(flags string, isNew bool) {
 	if isNew {
 		open := exposedMember + ",https://" + exposedPort
 		starts[open] = "--initial-root-password-file|--allow-insecure"
-		s.run(strings.Replace(open, "server", "server validate", 1)).says(s.T, 1, "--initial-root-password-file")
+		s.run(strings.Replace(open, "server", "server validate", 1)).Says(s.T, 1, "--initial-root-password-file")
 	}
 	before := s.files()
 	for line, want := range starts {
@@ -338,7 +339,7 @@ func (s exposureSite) checkRefusedStarts(flags string, isNew bool) {
 			code = 1
 		}
 		env := []string{"HOME=" + s.dir, "NOTIFY_SOCKET=" + filepath.Join(s.dir, "notify")}
-		runProgram(s.T, env, "", muster, s.args(line)...).says(s.T, code, strings.Split(want, "|")...)
+		harness.RunProgram(s.T, env, "", harness.Muster, s.args(line)...).Says(s.T, code, strings.Split(want, "|")...)
 	}
 	if after := s.files(); after != before {
 		s.Errorf("a refused start changed the data from\n%sto\n%s", before, after)
@@ -357,7 +358,7 @@ func TestDisablingAuthenticationEndsNetworkAccessAtOnce(t *testing.T) {
 				s.serve(line)
 				s.ok("ctl auth enable")
 
-				conn, ctx := s.dial("https"), within(t, waitTimeout)
+				conn, ctx := s.dial("https"), harness.Within(t, harness.WaitTimeout)
 				root := &pb.AuthenticateRequest{Name: "root", Password: "secret"}
 				login, err := pb.NewAuthClient(conn).Authenticate(ctx, root)
 				if err != nil {
@@ -376,7 +377,7 @@ func TestDisablingAuthenticationEndsNetworkAccessAtOnce(t *testing.T) {
 						t.Errorf("%s serves %s after 'auth disable'", line, api)
 					}
 				}
-				eventually(t, "the refusal", func() bool {
+				harness.Eventually(t, "the refusal", func() bool {
 					return strings.Contains(fmt.Sprint(s.anonymousReads("https", true)["v2"]), disabledReason)
 				})
 				s.ok("ctl put a later")
@@ -392,7 +393,7 @@ func TestDisablingAuthenticationEndsNetworkAccessAtOnce(t *testing.T) {
 func (s exposureSite) wantNoLockout(line string, conn *grpc.ClientConn, token string) {
 	s.Helper()
 	const base, basic = "https://" + exposedPort, "Basic cm9vdDpzZWNyZXQ=" // root:secret
-	ctx := metadata.AppendToOutgoingContext(within(s.T, waitTimeout), "token", token)
+	ctx := metadata.AppendToOutgoingContext(harness.Within(s.T, harness.WaitTimeout), "token", token)
 	results := map[string]error{}
 	_, results["gRPC"] = pb.NewAuthClient(conn).AuthDisable(ctx, &pb.AuthDisableRequest{})
 	results["JSON"] = s.request("POST", base+"/v3/auth/disable", "{}", "Authorization", token)
@@ -420,7 +421,7 @@ func TestAllowInsecureAndTheNameEtcdServeTheNetwork(t *testing.T) {
 						s.Errorf("%s, %s: %v", line, api, err)
 					}
 				}
-				p.Terminate(s.T, waitTimeout)
+				p.Terminate(s.T, harness.WaitTimeout)
 			}
 		}
 		check(exposedMember+",http://"+exposedPort+" --allow-insecure",
@@ -428,9 +429,9 @@ func TestAllowInsecureAndTheNameEtcdServeTheNetwork(t *testing.T) {
 				"--listen-client-urls http://"+exposedPort)
 		strict := s.args("--name m1 --data-dir $DIR/data --allow-insecure=false --listen-client-urls http://" +
 			exposedPort + ",http://192.0.2.1:4001")
-		r := runProgram(s.T, []string{"HOME=" + s.dir}, "", s.etcd(), strict...)
-		if strings.Count(r.stderr, "unencrypted") != 1 || !strings.Contains(r.stderr, "192.0.2.1:4001") {
-			s.Errorf("etcd --allow-insecure=false: got %q, want one refusal for both listeners", r.stderr)
+		r := harness.RunProgram(s.T, []string{"HOME=" + s.dir}, "", s.etcd(), strict...)
+		if strings.Count(r.Stderr, "unencrypted") != 1 || !strings.Contains(r.Stderr, "192.0.2.1:4001") {
+			s.Errorf("etcd --allow-insecure=false: got %q, want one refusal for both listeners", r.Stderr)
 		}
 		s.serve(exposedMember)
 		const listen = " start --listen-addr " + exposedPort

@@ -1,4 +1,4 @@
-package e2e
+package security
 
 import (
 	"fmt"
@@ -7,19 +7,21 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
 // startPair starts two members whose peers listen on the network, and waits until both are ready.
-func (s exposureSite) startPair(scheme, flags string) (members []*process) {
+func (s exposureSite) startPair(scheme, flags string) (members []*harness.Process) {
 	s.Helper()
 	for n := 1; n <= 2; n++ {
 		args := s.args(pairMember(n, scheme) + flags)
-		members = append(members, start(s.T, program.NewOutput(), s.dir, []string{"HOME=" + s.dir}, muster, args...))
+		members = append(members,
+			harness.Start(s.T, program.NewOutput(), s.dir, []string{"HOME=" + s.dir}, harness.Muster, args...))
 	}
 	for _, m := range members {
-		m.Await(s.T, waitTimeout, cluster.ReadyLine)
+		m.Await(s.T, harness.WaitTimeout, cluster.ReadyLine)
 	}
 	return members
 }
@@ -32,16 +34,16 @@ func pairMember(n int, scheme string) string {
 
 func TestARunningClusterSecuresItsPeersAsTheRefusalSays(t *testing.T) {
 	withExposureSite(t, func(s exposureSite) {
-		stop := func(members []*process) {
+		stop := func(members []*harness.Process) {
 			for _, m := range members {
-				m.Terminate(s.T, waitTimeout)
+				m.Terminate(s.T, harness.WaitTimeout)
 			}
 		}
 		members := s.startPair("http", " --allow-insecure")
 		s.ok("ctl put a secret")
 		stop(members)
 		for _, line := range []string{pairMember(1, "http"), pairMember(1, "https") + " --peer-auto-tls"} {
-			s.run(line).says(s.T, 2, "--allow-insecure now", "all members together", "members.md#secure-the-peers")
+			s.run(line).Says(s.T, 2, "--allow-insecure now", "all members together", "members.md#secure-the-peers")
 		}
 
 		if err := os.WriteFile(filepath.Join(s.dir, "token"), []byte(strings.Repeat("0f", 32)), 0o600); err != nil {
@@ -54,9 +56,10 @@ func TestARunningClusterSecuresItsPeersAsTheRefusalSays(t *testing.T) {
 		// Alone, a member cannot know whether authentication has been enabled.
 		args := s.args(pairMember(1, "https") + " --peer-auto-tls --join-token-file $DIR/token $TLS " +
 			"--listen-client-urls https://" + exposedPort)
-		start(s.T, program.NewOutput(), s.dir, nil, muster, args...).Await(s.T, waitTimeout, "serving client traffic")
+		harness.Start(s.T, program.NewOutput(), s.dir, nil, harness.Muster, args...).Await(s.T,
+			harness.WaitTimeout, "serving client traffic")
 		s.run("ctl --endpoints https://"+exposedPort+" --insecure-skip-tls-verify --command-timeout 2s get a").
-			says(s.T, 1, "no quorum")
+			Says(s.T, 1, "no quorum")
 	})
 }
 
@@ -69,17 +72,19 @@ func TestAGatewayWithoutIPv6UsesANamesOtherAddressOrDoesNotStart(t *testing.T) {
 			s.Fatal(err)
 		}
 		gateway := func(endpoint string) []string {
-			return append([]string{"-m", "sh", "-c", `mount --bind "$0" /etc/hosts && exec "$@"`, hosts, muster},
+			return append([]string{
+				"-m", "sh", "-c", `mount --bind "$0" /etc/hosts && exec "$@"`, hosts, harness.Muster,
+			},
 				s.args("gateway start --listen-addr "+exposedPort+" --endpoints https://"+endpoint)...)
 		}
 		for _, endpoint := range []string{"[::1]:2379", "localhost:3379"} {
-			r := runProgram(s.T, nil, "", "unshare", gateway(endpoint)...)
-			r.says(s.T, 1, "another address", "--allow-insecure")
+			r := harness.RunProgram(s.T, nil, "", "unshare", gateway(endpoint)...)
+			r.Says(s.T, 1, "another address", "--allow-insecure")
 		}
-		start(s.T, program.NewOutput(), s.dir, nil, "unshare", gateway("localhost:2379")...).
-			Await(s.T, waitTimeout, "agent is ready")
+		harness.Start(s.T, program.NewOutput(), s.dir, nil, "unshare", gateway("localhost:2379")...).
+			Await(s.T, harness.WaitTimeout, "agent is ready")
 		remote := "ctl --endpoints https://" + exposedPort + " --insecure-skip-tls-verify --user root:secret "
 		s.prints(remote+"get a", "secret")
-		s.run(remote+"auth disable").says(s.T, 1, "locked out") // it still counts as remote
+		s.run(remote+"auth disable").Says(s.T, 1, "locked out") // it still counts as remote
 	})
 }

@@ -1,9 +1,11 @@
-package e2e
+package security
 
 import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // restoreWithKeys restores a member that had --client-cert-auth into $DIR/new.
@@ -14,7 +16,7 @@ func (s exposureSite) restoreWithKeys() {
 	first := s.serve("server --init " + exposedPort +
 		" --name m1 --data-dir $DIR/old --dns-listen= --client-cert-auth")
 	s.ok("ctl pki export $DIR/ca.age --passphrase-file $DIR/passphrase", "ctl snapshot save $DIR/copy.db")
-	first.Terminate(s.T, waitTimeout)
+	first.Terminate(s.T, harness.WaitTimeout)
 	s.ok("ctl snapshot restore $DIR/copy.db --name m1 --data-dir $DIR/new "+
 		"--initial-advertise-peer-urls https://192.0.2.1:4001",
 		"pki import $DIR/ca.age --data-dir $DIR/new --passphrase-file $DIR/passphrase")
@@ -35,7 +37,7 @@ func TestRestoreWithTheCAKeysStillRequiresCertificates(t *testing.T) {
 				s.Errorf("with %q, a client without a certificate gets %v; want a refusal: %v",
 					step.flags, err, step.required)
 			}
-			member.Terminate(s.T, waitTimeout)
+			member.Terminate(s.T, harness.WaitTimeout)
 		}
 	})
 }
@@ -45,8 +47,8 @@ func TestRestoreWithTheCAKeysStillRequiresCertificates(t *testing.T) {
 func (s exposureSite) join(name, address, flags string, required bool) {
 	s.Helper()
 	token := s.run("ctl token create --for member --name " + name)
-	token.says(s.T, 0)
-	if err := os.WriteFile(filepath.Join(s.dir, name+".token"), []byte(token.stdout), 0o600); err != nil {
+	token.Says(s.T, 0)
+	if err := os.WriteFile(filepath.Join(s.dir, name+".token"), []byte(token.Stdout), 0o600); err != nil {
 		s.Fatal(err)
 	}
 	member := "server --dns-listen= --unsafe-no-fsync --data-dir $DIR/" + name
@@ -60,7 +62,7 @@ func (s exposureSite) join(name, address, flags string, required bool) {
 			s.Errorf("%s: a client without a certificate gets %v; want a refusal: %v", line, err, required)
 		}
 		if line != member {
-			p.Terminate(s.T, waitTimeout)
+			p.Terminate(s.T, harness.WaitTimeout)
 		}
 	}
 }
@@ -75,7 +77,7 @@ func TestMembersThatJoinARestoredClusterRequireCertificates(t *testing.T) {
 		const passphrase = " --passphrase-file $DIR/passphrase"
 		s.ok("ctl --endpoints https://127.0.0.2:4000 pki export $DIR/m2.age"+passphrase,
 			"ctl snapshot restore $DIR/copy.db --name m1 --data-dir $DIR/again")
-		s.run("pki import $DIR/m2.age --data-dir $DIR/again"+passphrase).says(s.T, 0, "still need a certificate")
+		s.run("pki import $DIR/m2.age --data-dir $DIR/again"+passphrase).Says(s.T, 0, "still need a certificate")
 	})
 }
 
@@ -86,7 +88,7 @@ func TestMembersInheritCertificateAuthenticationOnlyAfterAReset(t *testing.T) {
 		}
 		const member = "server --name m1 --dns-listen= --unsafe-no-fsync --data-dir $DIR/"
 		first := s.serve(member + "reset --init " + exposedPort + " --client-cert-auth")
-		first.Terminate(s.T, waitTimeout)
+		first.Terminate(s.T, harness.WaitTimeout)
 		s.ok("pki reset $DIR/new.age --data-dir $DIR/reset --passphrase-file $DIR/passphrase")
 		s.serve(member + "reset --new-admin-profile")
 		s.join("m2", "127.0.0.2", "", true)

@@ -1,4 +1,4 @@
-package e2e
+package security
 
 import (
 	"cmp"
@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/identity/signin"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 )
@@ -133,14 +134,14 @@ func (f *passwordFleet) open(user string, account *signin.Account) *sdk.Client {
 	for _, m := range f.Members {
 		cfg.Endpoints = append(cfg.Endpoints, m.URL(m.Client))
 	}
-	client := must[*sdk.Client](f.T)(sdk.Open(f.Context(), cfg))
+	client := harness.Must[*sdk.Client](f.T)(sdk.Open(f.Context(), cfg))
 	f.Cleanup(func() { client.Close() })
 	return client
 }
 
 // addUsers enables authentication, and returns root's client.
 func (f *passwordFleet) addUsers() *sdk.Client {
-	ctx, root := within(f.T, time.Hour), f.open("root", nil)
+	ctx, root := harness.Within(f.T, time.Hour), f.open("root", nil)
 	auth, check := pb.NewAuthClient(root.Conn()), func(_ any, err error) {
 		if err != nil {
 			f.Fatal(err)
@@ -193,7 +194,7 @@ func (f *passwordFleet) eachHost(do func(i int)) {
 
 // persist repeats a call with the SDK's usual timeout while its error is transient.
 func (f *passwordFleet) persist(call func(context.Context) error) {
-	all := within(f.T, time.Minute+time.Duration(*loginHosts)*time.Second)
+	all := harness.Within(f.T, time.Minute+time.Duration(*loginHosts)*time.Second)
 	for {
 		ctx, cancel := context.WithTimeout(all, 5*time.Second)
 		err := call(ctx)
@@ -215,9 +216,10 @@ func (f *passwordFleet) hashes(members ...int) (sum int) {
 	return sum
 }
 
-func (f *passwordFleet) metric(m *Member, name string) (value int) {
+func (f *passwordFleet) metric(m *harness.Member, name string) (value int) {
 	cluster.Eventually(f.T, time.Minute, 20*time.Millisecond, "the metric "+name, func() bool {
-		q := must[*http.Request](f.T)(http.NewRequestWithContext(f.Context(), http.MethodGet, m.URL(m.Client)+"/metrics", nil))
+		q := harness.Must[*http.Request](f.T)(http.NewRequestWithContext(f.Context(), http.MethodGet,
+			m.URL(m.Client)+"/metrics", nil))
 		q.Close = true
 		r, err := http.DefaultClient.Do(q)
 		if err != nil {

@@ -1,13 +1,14 @@
-package e2e
+package security
 
 import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
-// An adminShell runs commands on the laptop of the production fixture.
+// An AdminShell runs commands on the laptop of the production fixture.
 type adminShell struct {
 	t *testing.T
 	*cluster.Host
@@ -100,7 +101,9 @@ func TestAFleetsTokenIsReinstatedAfterItsExpiryAndARecovery(t *testing.T) {
 		h.SetUnit("MUSTER_ENROLL_TOKEN="+token+" exec muster agent --data-dir a",
 			"muster agent status --ready --data-dir a")
 		h.Launch()
-		eventually(t, "the host is refused", func() bool { return strings.Contains(h.Log(), "token reinstate") })
+		harness.Eventually(t, "the host is refused", func() bool {
+			return strings.Contains(h.Log(), "token reinstate")
+		})
 		h.Kill()
 
 		s.ctl("token reinstate "+token, "later revocations are unknown", "active")

@@ -1,14 +1,16 @@
-package e2e
+package security
 
 import (
 	"os"
 	"testing"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 func TestCtlUsesAProfileOnAReadOnlyMount(t *testing.T) {
 	t.Parallel()
-	secret, c := newVolume(t, "1m"), startManaged(t, 1)
-	pod := newLaptop(t).with("MUSTERCTL_PROFILE=" + secret.Dir)
+	secret, c := harness.NewVolume(t, "1m"), harness.StartManaged(t, 1)
+	pod := harness.NewLaptop(t).With("MUSTERCTL_PROFILE=" + secret.Dir)
 	chmod := func(mode os.FileMode) {
 		if err := os.Chmod(secret.Dir, mode); err != nil {
 			t.Fatal(err)
@@ -16,11 +18,11 @@ func TestCtlUsesAProfileOnAReadOnlyMount(t *testing.T) {
 	}
 
 	chmod(0o700)
-	pod.withToken(c.Token(t, "--for=client", "--role=root")).expect(t, 0, "Enrolled", "enroll")
+	pod.WithToken(c.Token(t, "--for=client", "--role=root")).Expect(t, 0, "Enrolled", "enroll")
 	chmod(0o777 | os.ModeSticky)
-	pod.expect(t, 128, "chmod", "get", "k")
+	pod.Expect(t, 128, "chmod", "get", "k")
 
-	secret.mount(t, "ro")
-	pod.expect(t, 0, "held", "lock", "job", "--", "echo", "held")
-	pod.expect(t, 1, "renew a writable copy", "profile", "renew")
+	secret.Mount(t, "ro")
+	pod.Expect(t, 0, "held", "lock", "job", "--", "echo", "held")
+	pod.Expect(t, 1, "renew a writable copy", "profile", "renew")
 }

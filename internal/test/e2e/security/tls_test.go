@@ -1,4 +1,4 @@
-package e2e
+package security
 
 import (
 	"bytes"
@@ -18,36 +18,29 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk"
 )
 
-// issue returns certificates for the members and for the user anne.
-func issue(t *testing.T, members ...string) cluster.PKI {
-	t.Helper()
-	d := cluster.NewPKI(t, members...)
-	d.Run(t, "issue", "client", "anne")
-	return d
-}
-
 func TestTLSAcceptsValidClientsAndExplainsRejections(t *testing.T) {
-	path := buildEtcdctl(t)
-	d := issue(t, "m1")
+	path := harness.BuildEtcdctl(t)
+	d := harness.IssueCertificates(t, "m1")
 	d.Run(t, "issue", "client", "bob")
 	d.Run(t, "revoke", d.Path("bob", "client.crt"))
-	foreign := issue(t)
+	foreign := harness.IssueCertificates(t)
 	issueExpired(t, d, "carl")
-	c := newCluster(t, 1, "--client-crl-file="+d.Path("revoked.crl"))
+	c := harness.NewCluster(t, 1, "--client-crl-file="+d.Path("revoked.crl"))
 	c.Secure(d)
 	m := c.Members[0]
 	// Serve HTTPS and HTTP on the same port.
 	m.Args = append(m.Args, "--listen-client-urls=https://"+m.Client+",http://"+m.Client)
 	m.Start(t)
 
-	e := etcdctl{path, "https://" + m.Client}
-	e.want(t, "OK\n", append(d.User("anne").ClientFlags(""), "put", "k", "v")...)
-	etcdctl{path, "http://" + m.Client}.want(t, "k\nv\n", "get", "k")
+	e := harness.Etcdctl{Path: path, Endpoints: "https://" + m.Client}
+	e.Want(t, "OK\n", append(d.User("anne").ClientFlags(""), "put", "k", "v")...)
+	harness.Etcdctl{Path: path, Endpoints: "http://" + m.Client}.Want(t, "k\nv\n", "get", "k")
 	// the protocols that curl and a browser offer
 	for _, protocols := range [][]string{nil, {"h2", "http/1.1"}} {
 		config := d.User("anne").Config(t)
@@ -76,12 +69,16 @@ func TestTLSAcceptsValidClientsAndExplainsRejections(t *testing.T) {
 	} {
 		t.Run(w.who, func(t *testing.T) {
 			t.Parallel() // each case retries until its timeout
-			r := runProgram(t, nil, "", muster, append([]string{"ctl", "--endpoints", "https://" + m.Client, "--command-timeout=2s", "get", "k"}, w.flags...)...)
-			if r.code == 0 || !strings.Contains(r.stderr, w.told) {
-				t.Errorf("stderr = %q, want %q", r.stderr, w.told)
+			r := harness.RunProgram(t, nil, "", harness.Muster,
+				append([]string{"ctl", "--endpoints", "https://" + m.Client, "--command-timeout=2s", "get", "k"},
+					w.flags...)...)
+			if r.Code == 0 || !strings.Contains(r.Stderr, w.told) {
+				t.Errorf("stderr = %q, want %q", r.Stderr, w.told)
 			}
 			if w.logged != "" {
-				eventually(t, "the log contains "+w.logged, func() bool { return strings.Contains(m.Log(), w.logged) })
+				harness.Eventually(t, "the log contains "+w.logged, func() bool {
+					return strings.Contains(m.Log(), w.logged)
+				})
 			}
 		})
 	}
@@ -90,8 +87,8 @@ func TestTLSAcceptsValidClientsAndExplainsRejections(t *testing.T) {
 // issueExpired issues an expired client certificate.
 func issueExpired(t *testing.T, d cluster.PKI, name string) {
 	t.Helper()
-	a := must[*pki.Authority](t)(pki.LoadAuthority(d.Path("ca.crt"), d.Path("ca.key")))
-	i := must[*pki.Issued](t)(a.Issue(pki.Request{CommonName: name, Valid: -time.Minute}))
+	a := harness.Must[*pki.Authority](t)(pki.LoadAuthority(d.Path("ca.crt"), d.Path("ca.key")))
+	i := harness.Must[*pki.Issued](t)(a.Issue(pki.Request{CommonName: name, Valid: -time.Minute}))
 	if err := errors.Join(os.Mkdir(d.Path(name), 0o700), i.Save(d.Path(name, "client.crt"), d.Path(name, "client.key"))); err != nil {
 		t.Fatal(err)
 	}
@@ -101,8 +98,8 @@ func issueExpired(t *testing.T, d cluster.PKI, name string) {
 // continuously.
 func TestCertificateAndCARotationFailsNoRequest(t *testing.T) {
 	names := []string{"m1", "m2", "m3"}
-	d, next := issue(t, names...), issue(t, names...)
-	c := newCluster(t, 3)
+	d, next := harness.IssueCertificates(t, names...), harness.IssueCertificates(t, names...)
+	c := harness.NewCluster(t, 3)
 	c.Secure(d)
 	c.StartAll(t)
 	var endpoints []string
@@ -111,11 +108,12 @@ func TestCertificateAndCARotationFailsNoRequest(t *testing.T) {
 	}
 	d.Run(t, "issue", "client", "agent")
 	next.Run(t, "issue", "client", "agent")
-	resolver := freePort(t)
-	start(t, program.NewOutput(), t.TempDir(), nil, muster,
+	resolver := harness.FreePort(t)
+	harness.Start(t, program.NewOutput(), t.TempDir(), nil, harness.Muster,
 		append([]string{"dns", "--endpoints=" + strings.Join(c.Endpoints(), ","), "--listen=" + resolver}, d.User("agent").ClientFlags("")...)...)
-	registrar := startSidecar(t, c, "web", append(d.User("agent").ClientFlags(""), "--port=http=8080", "--ttl=1h")...)
-	awaitAnswer(t, resolver, webName, 1)
+	registrar := harness.StartSidecar(t, c, "web",
+		append(d.User("agent").ClientFlags(""), "--port=http=8080", "--ttl=1h")...)
+	harness.AwaitAnswer(t, resolver, harness.WebName, 1)
 	var anne atomic.Pointer[cluster.PKI] // the directory of anne's current certificate
 	anne.Store(&d)
 	write := func(ctx context.Context) error { // uses a new connection each time
@@ -123,7 +121,7 @@ func TestCertificateAndCARotationFailsNoRequest(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		cl, err := clientv3.New(clientv3.Config{Endpoints: endpoints, TLS: config, DialTimeout: waitTimeout})
+		cl, err := clientv3.New(clientv3.Config{Endpoints: endpoints, TLS: config, DialTimeout: harness.WaitTimeout})
 		if err != nil {
 			return err
 		}
@@ -136,7 +134,7 @@ func TestCertificateAndCARotationFailsNoRequest(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() {
 		for ctx.Err() == nil {
-			call, done := context.WithTimeout(context.WithoutCancel(ctx), waitTimeout)
+			call, done := context.WithTimeout(context.WithoutCancel(ctx), harness.WaitTimeout)
 			err := write(call)
 			done()
 			if err != nil {
@@ -150,24 +148,26 @@ func TestCertificateAndCARotationFailsNoRequest(t *testing.T) {
 	some := func() {
 		t.Helper()
 		from := written.Load()
-		eventually(t, "clients connect and write", func() bool { return written.Load() >= from+3 || len(ended) > 0 })
+		harness.Eventually(t, "clients connect and write", func() bool {
+			return written.Load() >= from+3 || len(ended) > 0
+		})
 	}
 	some()
 	// First trust both CAs, then replace the certificates, then remove the old CAs.
 	for _, ca := range []string{"ca.crt", "peer-ca.crt"} {
-		replace(t, d.Path(ca), read(t, d.Path(ca)), read(t, next.Path(ca)))
+		replace(t, d.Path(ca), harness.Read(t, d.Path(ca)), harness.Read(t, next.Path(ca)))
 	}
 	some()
 	for _, pair := range []string{"m1/server", "m2/server", "m3/server", "m1/peer", "m2/peer", "m3/peer", "agent/client"} {
 		// Replace one file at a time, as an operator would, so key and certificate briefly
 		// mismatch.
-		replace(t, d.Path(pair+".key"), read(t, next.Path(pair+".key")))
-		replace(t, d.Path(pair+".crt"), read(t, next.Path(pair+".crt")))
+		replace(t, d.Path(pair+".key"), harness.Read(t, next.Path(pair+".key")))
+		replace(t, d.Path(pair+".crt"), harness.Read(t, next.Path(pair+".crt")))
 	}
 	anne.Store(&next)
 	some()
 	for _, ca := range []string{"ca.crt", "peer-ca.crt"} {
-		replace(t, d.Path(ca), read(t, next.Path(ca)))
+		replace(t, d.Path(ca), harness.Read(t, next.Path(ca)))
 	}
 	some()
 	stop()
@@ -181,10 +181,8 @@ func TestCertificateAndCARotationFailsNoRequest(t *testing.T) {
 		m.Start(t)
 	}
 	registrar.Signal(t, syscall.SIGTERM)
-	awaitAnswer(t, resolver, webName, 0)
+	harness.AwaitAnswer(t, resolver, harness.WebName, 0)
 }
-
-func read(t *testing.T, file string) []byte { t.Helper(); return must[[]byte](t)(os.ReadFile(file)) }
 
 func replace(t *testing.T, file string, parts ...[]byte) {
 	t.Helper()
@@ -194,25 +192,26 @@ func replace(t *testing.T, file string, parts ...[]byte) {
 }
 
 func TestExposedInsecureMemberDoesNotStart(t *testing.T) {
-	flags := func(m *Member) []string {
+	flags := func(m *harness.Member) []string {
 		return append(m.CommandArgs(), "--listen-client-urls=http://0.0.0.0:0", "--advertise-client-urls=http://127.0.0.1:1")
 	}
-	m := newMember(t, "m1")
-	r := runProgram(t, nil, "", muster, flags(m)...)
-	if r.code != 2 || !strings.Contains(r.stderr, "--listen-client-urls http://0.0.0.0:0") || !strings.Contains(r.stderr, "--allow-insecure") {
-		t.Errorf("exits with %d: %s", r.code, r.stderr)
+	m := harness.NewMember(t, "m1")
+	r := harness.RunProgram(t, nil, "", harness.Muster, flags(m)...)
+	if r.Code != 2 || !strings.Contains(r.Stderr, "--listen-client-urls http://0.0.0.0:0") ||
+		!strings.Contains(r.Stderr, "--allow-insecure") {
+		t.Errorf("exits with %d: %s", r.Code, r.Stderr)
 	}
 	// When invoked as etcd, the member starts as etcd would and logs a warning.
 	link := filepath.Join(t.TempDir(), "etcd")
-	if err := os.Symlink(muster, link); err != nil {
+	if err := os.Symlink(harness.Muster, link); err != nil {
 		t.Fatal(err)
 	}
-	m.Process = start(t, m.Output, "", nil, link, flags(m)[1:]...)
+	m.Process = harness.Start(t, m.Output, "", nil, link, flags(m)[1:]...)
 	m.AwaitReady(t)
 	if !strings.Contains(m.Log(), "listening without TLS") {
 		t.Error("no warning was logged")
 	}
 	// Its data does not excuse a member under its own name.
 	m.Stop(t)
-	runProgram(t, nil, "", muster, flags(m)...).says(t, 2, "--allow-insecure")
+	harness.RunProgram(t, nil, "", harness.Muster, flags(m)...).Says(t, 2, "--allow-insecure")
 }

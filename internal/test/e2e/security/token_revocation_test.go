@@ -1,15 +1,17 @@
-package e2e
+package security
 
 import (
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 func TestAnAdministratorsTokensEndWithTheirAccess(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
+	c := harness.StartManaged(t, 1)
 	c.Ctl(t, "enroll", "--profile=anne", "--enroll-file", c.TokenFile(t, "--for=client", "--name=anne", "--role=root"))
 	for _, user := range []string{"bob", "carl"} {
 		c.Ctl(t, "user", "add", user+":long-secret")
@@ -30,7 +32,7 @@ func TestAnAdministratorsTokensEndWithTheirAccess(t *testing.T) {
 		}
 		root, fleet := create("--for=client", "--role=root"), create("--for=agent", "--services=web", "--uses=9")
 
-		ended, remaining, _ := strings.Cut(c.TryCtl(t, d.departure...).says(t, 0).stderr, "remain in effect")
+		ended, remaining, _ := strings.Cut(c.TryCtl(t, d.departure...).Says(t, 0).Stderr, "remain in effect")
 		if !d.isOwn && !strings.Contains(ended, root.ID) || !strings.Contains(remaining, fleet.ID) ||
 			strings.Contains(ended, fleet.ID) || strings.Contains(remaining, root.ID) {
 			t.Errorf("%v printed\n%s\n%s", d.departure, ended, remaining)
@@ -40,6 +42,6 @@ func TestAnAdministratorsTokensEndWithTheirAccess(t *testing.T) {
 		}
 		file := filepath.Join(t.TempDir(), "token")
 		replace(t, file, []byte(root.Token))
-		c.TryCtl(t, "enroll", "--profile=again", "--name=again", "--enroll-file", file).says(t, 1, "was revoked")
+		c.TryCtl(t, "enroll", "--profile=again", "--name=again", "--enroll-file", file).Says(t, 1, "was revoked")
 	}
 }

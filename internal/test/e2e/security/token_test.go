@@ -1,4 +1,4 @@
-package e2e
+package security
 
 import (
 	"encoding/json"
@@ -6,25 +6,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// says fails the test unless the program exited with code and printed all of want on standard error.
-func (r result) says(t *testing.T, code int, want ...string) result {
-	t.Helper()
-	for _, text := range append(want, "") {
-		if r.code != code || !strings.Contains(r.stderr, text) {
-			t.Fatalf("exit code %d, want %d and %q:\n%s%s", r.code, code, text, r.stdout, r.stderr)
-		}
-	}
-	return r
-}
-
 // ctlJSON runs `muster ctl` with -w json and decodes the output.
-func ctlJSON[T any](t *testing.T, c *managedCluster, args ...string) (v T) {
+func ctlJSON[T any](t *testing.T, c *harness.ManagedCluster, args ...string) (v T) {
 	t.Helper()
 	if err := json.Unmarshal([]byte(c.Ctl(t, append(args, "-w", "json")...)), &v); err != nil {
 		t.Fatalf("ctl %v: %v", args, err)
@@ -35,13 +23,13 @@ func ctlJSON[T any](t *testing.T, c *managedCluster, args ...string) (v T) {
 // A webHost is an agent that registers one instance of the service web.
 type webHost struct {
 	name, dir, dns string
-	*process
+	*harness.Process
 }
 
 // startWebHost starts an agent and waits until its instance is registered.
-func startWebHost(t *testing.T, c *managedCluster, name string, args ...string) *webHost {
+func startWebHost(t *testing.T, c *harness.ManagedCluster, name string, args ...string) *webHost {
 	t.Helper()
-	h := &webHost{name: name, dir: t.TempDir(), dns: freePort(t)}
+	h := &webHost{name: name, dir: t.TempDir(), dns: harness.FreePort(t)}
 	config := "node-name: " + name + "\nservices: [{name: web, ports: {http: 8080}}]\n"
 	if err := os.WriteFile(filepath.Join(h.dir, "agent.yaml"), []byte(config), 0o600); err != nil {
 		t.Fatal(err)
@@ -53,32 +41,26 @@ func startWebHost(t *testing.T, c *managedCluster, name string, args ...string) 
 
 func (h *webHost) start(t *testing.T, args ...string) {
 	t.Helper()
-	p := start(t, program.NewOutput(), h.dir, homeEnv(h.dir), muster, append([]string{"agent", "--config=agent.yaml", "--data-dir=agent", "--dns-listen=" + h.dns}, args...)...)
-	h.process = p
+	p := harness.Start(t, program.NewOutput(), h.dir, harness.HomeEnv(h.dir), harness.Muster,
+		append([]string{"agent", "--config=agent.yaml", "--data-dir=agent", "--dns-listen=" + h.dns}, args...)...)
+	h.Process = p
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("log of the agent %s:\n%s", h.name, tail(p.Log()))
+			t.Logf("log of the agent %s:\n%s", h.name, harness.Tail(p.Log()))
 		}
 	})
 }
 
-func (h *webHost) awaitUp(t *testing.T, c *managedCluster) {
+func (h *webHost) awaitUp(t *testing.T, c *harness.ManagedCluster) {
 	t.Helper()
-	c.awaitOutput(t, func(out string) bool { return strings.Contains(out, " up\n") && strings.Contains(out, "Instance:") }, "node", "show", h.name)
-}
-
-// awaitOutput repeats a ctl command until it succeeds and ok accepts its output.
-func (c *managedCluster) awaitOutput(t *testing.T, ok func(string) bool, args ...string) {
-	t.Helper()
-	cluster.Eventually(t, 2*waitTimeout, 100*time.Millisecond, "the expected output of ctl "+strings.Join(args, " "), func() bool {
-		r := c.TryCtl(t, args...)
-		return r.code == 0 && ok(r.stdout)
-	})
+	c.AwaitOutput(t, func(out string) bool {
+		return strings.Contains(out, " up\n") && strings.Contains(out, "Instance:")
+	}, "node", "show", h.name)
 }
 
 func TestTokensAndIdentitiesFromCreationToRevocation(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
+	c := harness.StartManaged(t, 1)
 	type token struct {
 		Token, ID, State string
 		Used             int
@@ -93,11 +75,13 @@ func TestTokensAndIdentitiesFromCreationToRevocation(t *testing.T) {
 		return "--enroll-file=" + file
 	}
 
-	made := c.TryCtl(t, "token", "create", "--for=agent", "--services=web,*.shop", "--uses=2").says(t, 0, "enrolls 2 agents", "muster agent --enroll-file")
-	if !strings.HasPrefix(made.stdout, "muster1.") || len(strings.Fields(made.stdout)) != 1 || strings.Contains(made.stderr, "muster1.") {
+	made := c.TryCtl(t, "token", "create", "--for=agent", "--services=web,*.shop", "--uses=2").Says(t, 0,
+		"enrolls 2 agents", "muster agent --enroll-file")
+	if !strings.HasPrefix(made.Stdout, "muster1.") || len(strings.Fields(made.Stdout)) != 1 ||
+		strings.Contains(made.Stderr, "muster1.") {
 		t.Fatalf("the token must be alone on standard output: %+v", made)
 	}
-	startWebHost(t, c, "h1", save(made.stdout))
+	startWebHost(t, c, "h1", save(made.Stdout))
 	tokens := list()
 	if len(tokens) != 1 || tokens[0].Used != 1 || strings.Join(tokens[0].Services, ",") != "web,*.shop" || tokens[0].Token != "" {
 		t.Fatalf("tokens: %+v", tokens)
@@ -105,10 +89,10 @@ func TestTokensAndIdentitiesFromCreationToRevocation(t *testing.T) {
 	if out := c.Ctl(t, "node", "show", "h1"); !strings.Contains(out, "agent:h1, enrolled") {
 		t.Errorf("node show lacks the identity:\n%s", out)
 	}
-	c.TryCtl(t, "node", "revoke", "h").says(t, 1, "is not enrolled")
-	c.TryCtl(t, "node", "revoke", "H1").says(t, 0, "removed within a minute", "muster ctl token revoke "+tokens[0].ID)
-	c.TryCtl(t, "token", "revoke", made.stdout).says(t, 0, "identity list --token "+tokens[0].ID)
-	c.TryCtl(t, "token", "revoke", "0123456789ab").says(t, 1, "Error: the cluster has no token with this ID")
+	c.TryCtl(t, "node", "revoke", "h").Says(t, 1, "is not enrolled")
+	c.TryCtl(t, "node", "revoke", "H1").Says(t, 0, "removed within a minute", "muster ctl token revoke "+tokens[0].ID)
+	c.TryCtl(t, "token", "revoke", made.Stdout).Says(t, 0, "identity list --token "+tokens[0].ID)
+	c.TryCtl(t, "token", "revoke", "0123456789ab").Says(t, 1, "Error: the cluster has no token with this ID")
 	if left, all := list(), list("--all"); len(left) != 0 || len(all) != 1 || all[0].State != "revoked" {
 		t.Errorf("tokens: %+v of %+v", left, all)
 	}
@@ -117,24 +101,25 @@ func TestTokensAndIdentitiesFromCreationToRevocation(t *testing.T) {
 	}
 
 	// A client without the root role sees hosts, but no identities.
-	c.TryCtl(t, "token", "create", "--for=client", "--role=reader").says(t, 1, "reader")
+	c.TryCtl(t, "token", "create", "--for=client", "--role=reader").Says(t, 1, "reader")
 	c.Ctl(t, "role", "add", "reader")
 	c.Ctl(t, "role", "grant-permission", "reader", "read", "/muster/", "--prefix")
 	c.Ctl(t, "enroll", "--profile=app", save(ctlJSON[token](t, c, "token", "create", "--for=client", "--name=app", "--role=reader").Token))
-	c.TryCtl(t, "--profile=app", "token", "list").says(t, 1, "root role")
+	c.TryCtl(t, "--profile=app", "token", "list").Says(t, 1, "root role")
 	if out := c.Ctl(t, "--profile=app", "node", "show", "h1"); strings.Contains(out, "Identity") {
 		t.Errorf("node show reveals the identity:\n%s", out)
 	}
 
-	c.TryCtl(t, "identity", "revoke", "client:admin").says(t, 1, "the last identity with the root role")
-	c.TryCtl(t, "token", "create", "--for=client", "--name=admin", "--role=reader").says(t, 0, "the last identity with the root role", "--new-admin-profile")
+	c.TryCtl(t, "identity", "revoke", "client:admin").Says(t, 1, "the last identity with the root role")
+	c.TryCtl(t, "token", "create", "--for=client", "--name=admin", "--role=reader").Says(t, 0,
+		"the last identity with the root role", "--new-admin-profile")
 	c.Ctl(t, "enroll", "--profile=anne", save(c.Token(t, "--for=client", "--name=anne", "--role=root")))
-	c.TryCtl(t, "identity", "revoke", "client:admin").says(t, 1, "the identity that this command uses")
-	c.TryCtl(t, "identity", "revoke", "member:m0").says(t, 1, "member remove")
+	c.TryCtl(t, "identity", "revoke", "client:admin").Says(t, 1, "the identity that this command uses")
+	c.TryCtl(t, "identity", "revoke", "member:m0").Says(t, 1, "member remove")
 	c.Ctl(t, "--profile=anne", "identity", "revoke", "client:admin")
 	if out := c.Ctl(t, "--profile=anne", "identity", "list", "--kind=client"); strings.Contains(out, "admin") || strings.Count(out, "\n") != 2 {
 		t.Errorf("clients:\n%s", out)
 	}
 	c.Ctl(t, "--profile=anne", "identity", "revoke", "client:anne", "--force")
-	c.TryCtl(t, "--profile=anne", "identity", "list").says(t, 1, "revoked")
+	c.TryCtl(t, "--profile=anne", "identity", "list").Says(t, 1, "revoked")
 }

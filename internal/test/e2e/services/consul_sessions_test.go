@@ -1,27 +1,29 @@
-package e2e
+package services
 
 import (
 	"encoding/json"
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // The agent is enrolled and follows only what is used, and its callers have no grant for sessions.
 func TestConsulSessionsBelongToTheirUsers(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
+	c := harness.StartManaged(t, 1)
 	for _, command := range []string{
 		"role add app", "role grant-permission app readwrite app/ --prefix", "role grant-permission app readwrite /muster/v1/ --prefix",
 		"user add ann:secret", "user grant-role ann app", "user add bob:secret", "user grant-role bob app", "user add eve:secret",
 	} {
 		c.Ctl(t, strings.Fields(command)...)
 	}
-	h := newEnrolledHost(t, "node: {name: web-1, addr: 10.0.0.7}\nfollow: used\n")
-	h.run(t, nil, "--enroll-file", c.TokenFile(t, "--for=agent", "--services=web"))
+	h := harness.NewEnrolledHost(t, "node: {name: web-1, addr: 10.0.0.7}\nfollow: used\n")
+	h.Run(t, nil, "--enroll-file", c.TokenFile(t, "--for=agent", "--services=web"))
 	expect := func(user, method, path, body string, status int, want string) string {
 		t.Helper()
-		code, got := requestAs(t, user+":secret", method, h.consul+"/v1/"+path, body)
+		code, got := harness.RequestAs(t, user+":secret", method, h.Consul+"/v1/"+path, body)
 		if code != status || !strings.Contains(got, want) {
 			t.Fatalf("%s: %s %s: got %d %s, want %d %s", user, method, path, code, got, status, want)
 		}
@@ -30,8 +32,8 @@ func TestConsulSessionsBelongToTheirUsers(t *testing.T) {
 	create := func(user, body string) string {
 		t.Helper()
 		var created struct{ ID string }
-		eventually(t, "the session is created", func() bool {
-			code, got := requestAs(t, user+":secret", "PUT", h.consul+"/v1/session/create", body)
+		harness.Eventually(t, "the session is created", func() bool {
+			code, got := harness.RequestAs(t, user+":secret", "PUT", h.Consul+"/v1/session/create", body)
 			if code != http.StatusOK && !strings.Contains(got, "Missing check") {
 				t.Fatalf("%s: %d %s", user, code, got)
 			}
@@ -49,23 +51,25 @@ func TestConsulSessionsBelongToTheirUsers(t *testing.T) {
 	}
 
 	// An agent without services leaves the registry when it stops.
-	h.stop(t)
-	h.run(t, nil)
+	h.Stop(t)
+	h.Run(t, nil)
 	expect("ann", "PUT", "session/renew/"+ann, "", 200, ann)
 	expect("bob", "PUT", "kv/app/lock?acquire="+bob, "", 200, "false")
 	expect("ann", "PUT", "session/destroy/"+ann, "", 200, "true")
-	eventually(t, "bob has the lock", func() bool { return expect("bob", "PUT", "kv/app/lock?acquire="+bob, "", 200, "") == "true" })
+	harness.Eventually(t, "bob has the lock", func() bool {
+		return expect("bob", "PUT", "kv/app/lock?acquire="+bob, "", 200, "") == "true"
+	})
 
 	expect("ann", "PUT", "agent/service/register", `{"Name": "web", "Port": 80, "Check": {"TTL": "1h", "Status": "passing"}}`, 200, "")
 	ann = create("ann", `{"Checks": ["service:web"], "Behavior": "delete"}`)
 	expect("ann", "PUT", "kv/app/web?acquire="+ann, "", 200, "true")
-	h.stop(t)
-	h.run(t, nil)
+	h.Stop(t)
+	h.Run(t, nil)
 	create("ann", `{"Checks": ["service:web"]}`)
 	expect("bob", "GET", "kv/app/web", "", 200, ann)
 	expect("ann", "PUT", "agent/check/fail/service:web", "", 200, "")
-	eventually(t, "the failed check deletes the key", func() bool {
-		code, _ := requestAs(t, "bob:secret", "GET", h.consul+"/v1/kv/app/web", "")
+	harness.Eventually(t, "the failed check deletes the key", func() bool {
+		code, _ := harness.RequestAs(t, "bob:secret", "GET", h.Consul+"/v1/kv/app/web", "")
 		return code == http.StatusNotFound
 	})
 	expect("ann", "GET", "session/info/"+ann, "", 200, "[]")

@@ -1,4 +1,4 @@
-package e2e
+package services
 
 import (
 	"fmt"
@@ -8,13 +8,14 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/internal/load/dnsload"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // grpcRequestCount returns the number of gRPC requests that a member has received, including
 // internal ones.
-func grpcRequestCount(t *testing.T, a api) (sum int) {
+func grpcRequestCount(t *testing.T, a harness.RegistryAPI) (sum int) {
 	t.Helper()
-	for line := range strings.Lines(a.want(t, 200, "GET", "/metrics", "")) {
+	for line := range strings.Lines(a.Want(t, 200, "GET", "/metrics", "")) {
 		if strings.HasPrefix(line, "grpc_server_started_total{") {
 			n := 0
 			if _, err := fmt.Sscan(line[strings.LastIndexByte(line, ' '):], &n); err != nil {
@@ -26,7 +27,7 @@ func grpcRequestCount(t *testing.T, a api) (sum int) {
 	return sum
 }
 
-func addressesOf(t *testing.T, m *Member, name string) (found []string) {
+func addressesOf(t *testing.T, m *harness.Member, name string) (found []string) {
 	t.Helper()
 	reply, err := dns.Exchange(new(dns.Msg).SetQuestion(name, dns.TypeA), m.DNS)
 	if err != nil {
@@ -41,11 +42,11 @@ func addressesOf(t *testing.T, m *Member, name string) (found []string) {
 // A DNS query must not cause a request to the store. In contrast, CoreDNS's etcd plugin reads each
 // key's lease on every query.
 func TestDNSQueriesCauseNoStoreRequests(t *testing.T) {
-	m := startCluster(t, 1).Members[0]
-	a := registryOf(m)
-	a.register(t, "web/instances/a", `{"endpoints":[{"name":"http","addr":"10.0.0.1","port":1}],"ttl":60}`)
+	m := harness.StartCluster(t, 1).Members[0]
+	a := harness.RegistryOf(m)
+	a.Register(t, "web/instances/a", `{"endpoints":[{"name":"http","addr":"10.0.0.1","port":1}],"ttl":60}`)
 	const name = "web.svc.muster.internal."
-	eventually(t, "the instance is in DNS", func() bool { return len(addressesOf(t, m, name)) > 0 })
+	harness.Eventually(t, "the instance is in DNS", func() bool { return len(addressesOf(t, m, name)) > 0 })
 	before := grpcRequestCount(t, a)
 	r, err := dnsload.Run(t.Context(), dnsload.Config{Addr: m.DNS, Names: []string{name, "nope.svc.muster.internal."}, Total: 20000, Window: 16})
 	if err != nil || r.Received < 10000 {

@@ -1,4 +1,4 @@
-package e2e
+package services
 
 import (
 	"net/http"
@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
@@ -24,68 +25,69 @@ func awaitCommandOutput(t *testing.T, text string, args ...string) {
 			t.Logf("last output of muster %v:\n%s", args, last)
 		}
 	}()
-	eventually(t, strings.Join(args, " ")+" prints "+text, func() bool {
-		r := runProgram(t, nil, "", muster, args...)
-		last = r.stdout + r.stderr
+	harness.Eventually(t, strings.Join(args, " ")+" prints "+text, func() bool {
+		r := harness.RunProgram(t, nil, "", harness.Muster, args...)
+		last = r.Stdout + r.Stderr
 		return strings.Contains(last, text)
 	})
 }
 
 func TestPendingInstanceReasonAppearsInListShowAndLog(t *testing.T) {
-	c := startCluster(t, 1)
+	c := harness.StartCluster(t, 1)
 	m := c.Members[0]
 	backend := httptest.NewServer(http.NotFoundHandler())
 	defer backend.Close()
 	port := backend.URL[strings.LastIndexByte(backend.URL, ':')+1:]
-	p := startSidecar(t, c, "web", "--port=http="+port, "--check=http:/healthz")
-	closed := freePort(t)
-	startSidecar(t, c, "db", "--port="+closed[strings.LastIndexByte(closed, ':')+1:], "--check=tcp")
+	p := harness.StartSidecar(t, c, "web", "--port=http="+port, "--check=http:/healthz")
+	closed := harness.FreePort(t)
+	harness.StartSidecar(t, c, "db", "--port="+closed[strings.LastIndexByte(closed, ':')+1:], "--check=tcp")
 	want := "waiting for the health check to pass for the first time: 404 from " + backend.URL + "/healthz"
 	awaitCommandOutput(t, "default, web, 0, 1, web-1: "+want, "ctl", "--endpoints="+m.Client, "service", "list")
 	awaitCommandOutput(t, "web-1, STARTING, ", "ctl", "--endpoints="+m.Client, "service", "show", "web")
 	awaitCommandOutput(t, want, "ctl", "--endpoints="+m.Client, "service", "show", "web")
 	awaitCommandOutput(t, closed+": connect: connection refused", "ctl", "--endpoints="+m.Client, "service", "show", "db")
-	if err := p.AwaitLine(within(t, waitTimeout), want); err != nil {
+	if err := p.AwaitLine(harness.Within(t, harness.WaitTimeout), want); err != nil {
 		t.Errorf("the log: %v", err)
 	}
-	awaitAnswer(t, m.DNS, webName, 0)
+	harness.AwaitAnswer(t, m.DNS, harness.WebName, 0)
 }
 
 func TestSecondRegistrarOfNodeTakesOver(t *testing.T) {
-	c := startCluster(t, 1)
-	first := startSidecar(t, c, "web", "--port=http=8080", "--node=h1")
-	awaitAnswer(t, c.Members[0].DNS, webName, 1)
-	second := startSidecar(t, c, "web", "--port=http=8080", "--node=h1")
-	for p, warning := range map[*process]string{
+	c := harness.StartCluster(t, 1)
+	first := harness.StartSidecar(t, c, "web", "--port=http=8080", "--node=h1")
+	harness.AwaitAnswer(t, c.Members[0].DNS, harness.WebName, 1)
+	second := harness.StartSidecar(t, c, "web", "--port=http=8080", "--node=h1")
+	for p, warning := range map[*harness.Process]string{
 		first:  "two registrars use this node name, and the newer registrar has taken over the instances",
 		second: "took over instances from another registrar with the same node name; if it is still running, stop one of the two",
 	} {
-		if err := p.AwaitLine(within(t, waitTimeout), warning); err != nil {
+		if err := p.AwaitLine(harness.Within(t, harness.WaitTimeout), warning); err != nil {
 			t.Error(err)
 		}
 	}
 	second.Signal(t, syscall.SIGTERM)
-	second.Wait(t, waitTimeout)
+	second.Wait(t, harness.WaitTimeout)
 	began := time.Now()
-	awaitAnswer(t, c.Members[0].DNS, webName, 1)
+	harness.AwaitAnswer(t, c.Members[0].DNS, harness.WebName, 1)
 	t.Logf("the instance was back %v after the second registrar exited", time.Since(began))
 }
 
 func TestRegistrarExitsPromptlyDuringOutage(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 1)
-	patient, hurried := startSidecar(t, c, "web", "--port=http=8080"), startSidecar(t, c, "db", "--port=5432", "--drain-delay=1m")
-	awaitAnswer(t, c.Members[0].DNS, webName, 1)
-	awaitAnswer(t, c.Members[0].DNS, "db.default.svc.muster.internal.", 1)
+	c := harness.StartCluster(t, 1)
+	patient, hurried := harness.StartSidecar(t, c, "web", "--port=http=8080"),
+		harness.StartSidecar(t, c, "db", "--port=5432", "--drain-delay=1m")
+	harness.AwaitAnswer(t, c.Members[0].DNS, harness.WebName, 1)
+	harness.AwaitAnswer(t, c.Members[0].DNS, "db.default.svc.muster.internal.", 1)
 	hurried.Signal(t, syscall.SIGTERM) // the registrar starts its one-minute drain
-	hurried.Await(t, waitTimeout, "draining")
+	hurried.Await(t, harness.WaitTimeout, "draining")
 	c.Members[0].Kill()
 	patient.Signal(t, syscall.SIGTERM)
 	hurried.Signal(t, syscall.SIGTERM)
 	began := time.Now()
-	hurried.Wait(t, waitTimeout)
+	hurried.Wait(t, harness.WaitTimeout)
 	t.Logf("exit after two signals: %v", time.Since(began))
-	patient.Wait(t, waitTimeout)
+	patient.Wait(t, harness.WaitTimeout)
 	t.Logf("exit after one signal: %v", time.Since(began))
 }
 
@@ -100,10 +102,10 @@ $0 registrar run --name w --id w-1 --port 80 > registrar.log 2>&1 & registrar=$!
 for i in $(seq 200); do $0 ctl service show w 2> /dev/null && break; sleep 0.1; done
 kill $registrar; wait $registrar || true; kill -9 $server; wait $server || true
 cat registrar.log`
-	r := runProgram(t, nil, "", "unshare", "-rn", "bash", "-c", script, muster)
+	r := harness.RunProgram(t, nil, "", "unshare", "-rn", "bash", "-c", script, harness.Muster)
 	for _, want := range []string{"w-1, PASSING, ", ", 10.9.8.7:80/tcp, ", "at=10.9.8.7:80/tcp"} {
-		if !strings.Contains(r.stdout, want) {
-			t.Errorf("no %q in\n%s%s", want, r.stdout, r.stderr)
+		if !strings.Contains(r.Stdout, want) {
+			t.Errorf("no %q in\n%s%s", want, r.Stdout, r.Stderr)
 		}
 	}
 }
@@ -117,9 +119,9 @@ func TestARegistrarsConfigurationIsRefusedInOneLine(t *testing.T) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		r := runProgram(t, nil, "", muster, "registrar", "--config", file)
-		if line := "muster: " + file + ": " + want + "\n"; r.code == 0 || r.stderr != line {
-			t.Errorf("%q: exit code %d, %q, want %q", text, r.code, r.stderr, line)
+		r := harness.RunProgram(t, nil, "", harness.Muster, "registrar", "--config", file)
+		if line := "muster: " + file + ": " + want + "\n"; r.Code == 0 || r.Stderr != line {
+			t.Errorf("%q: exit code %d, %q, want %q", text, r.Code, r.Stderr, line)
 		}
 	}
 }

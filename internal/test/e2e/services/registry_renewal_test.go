@@ -1,68 +1,74 @@
-package e2e
+package services
 
 import (
 	"fmt"
 	"testing"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // A renewal reports whether the instance is still registered. An instance can be removed while its
 // lease is still alive.
 func TestRenewalReportsLostInstances(t *testing.T) {
-	c := startCluster(t, 3)
-	a, b := registryOf(c.Members[0]), registryOf(c.Members[1])
+	c := harness.StartCluster(t, 3)
+	a, b := harness.RegistryOf(c.Members[0]), harness.RegistryOf(c.Members[1])
 	at := func(port int, more string) string {
 		return fmt.Sprintf(`{"endpoints":[{"addr":"10.0.0.7","port":%d}]%s}`, port, more)
 	}
 	renew := func(code int, lease string, texts ...string) {
 		t.Helper()
-		b.want(t, code, "POST", "/v1/leases/"+lease+"/renew", "", texts...)
+		b.Want(t, code, "POST", "/v1/leases/"+lease+"/renew", "", texts...)
 	}
-	mine := a.register(t, "web/instances/one", at(1, `,"ttl":60`)).Lease
-	a.register(t, "web.shop/instances/two", at(1, `,"lease":"`+mine+`"`))
+	mine := a.Register(t, "web/instances/one", at(1, `,"ttl":60`)).Lease
+	a.Register(t, "web.shop/instances/two", at(1, `,"lease":"`+mine+`"`))
 	renew(200, mine)
 
 	// An operator removes the instance over HTTP, with ctl, or by deleting its key.
 	for _, remove := range []func(){
-		func() { b.want(t, 204, "DELETE", "/v1/services/web/instances/one", "") },
+		func() { b.Want(t, 204, "DELETE", "/v1/services/web/instances/one", "") },
 		func() {
-			if r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+c.Members[0].Client, "service", "deregister", "web/one"); r.code != 0 {
-				t.Fatal(r.stderr)
+			r := harness.RunProgram(t, nil, "", harness.Muster, "ctl", "--endpoints="+c.Members[0].Client,
+				"service", "deregister", "web/one")
+			if r.Code != 0 {
+				t.Fatal(r.Stderr)
 			}
 		},
 		func() {
-			if r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+c.Members[0].Client, "del", "/muster/v1/inst/default/web/one"); r.code != 0 {
-				t.Fatal(r.stderr)
+			r := harness.RunProgram(t, nil, "", harness.Muster, "ctl", "--endpoints="+c.Members[0].Client, "del",
+				"/muster/v1/inst/default/web/one")
+			if r.Code != 0 {
+				t.Fatal(r.Stderr)
 			}
 		},
 	} {
 		remove()
 		renew(404, mine, "register again", `"instances":["web/one"]`)
-		a.register(t, "web/instances/one", at(1, `,"lease":"`+mine+`"`))
+		a.Register(t, "web/instances/one", at(1, `,"lease":"`+mine+`"`))
 		renew(200, mine)
 	}
 
 	// Another program takes over the instance. The first program's requests must no longer affect
 	// the instance.
-	theirs := b.register(t, "web.shop/instances/two", at(2, `,"ttl":60`)).Lease
+	theirs := b.Register(t, "web.shop/instances/two", at(2, `,"ttl":60`)).Lease
 	renew(409, mine, "another program has taken over web.shop/two", `"instances":["web.shop/two"]`)
 	renew(200, theirs)
 	health := `{"status":"critical","lease":"` + mine + `"}`
-	a.want(t, 409, "PUT", "/v1/services/web.shop/instances/two/health", health)
-	a.want(t, 204, "DELETE", "/v1/services/web.shop/instances/two?lease="+mine, "")
+	a.Want(t, 409, "PUT", "/v1/services/web.shop/instances/two/health", health)
+	a.Want(t, 204, "DELETE", "/v1/services/web.shop/instances/two?lease="+mine, "")
 	renew(200, mine) // after the DELETE, renewals no longer report the instance as lost
 	renew(200, theirs)
-	a.register(t, "web.shop/instances/two", at(1, `,"lease":"`+mine+`"`))
+	a.Register(t, "web.shop/instances/two", at(1, `,"lease":"`+mine+`"`))
 	renew(409, theirs)
-	a.want(t, 204, "DELETE", "/v1/leases/"+mine, "")
+	a.Want(t, 204, "DELETE", "/v1/leases/"+mine, "")
 	renew(404, theirs, `"instances":["web.shop/two"]`)
-	a.want(t, 404, "PUT", "/v1/services/web.shop/instances/two/health", health)
+	a.Want(t, 404, "PUT", "/v1/services/web.shop/instances/two/health", health)
 	renew(404, mine, "has ended")
 
 	// A registrar takes over the instance.
-	last := a.register(t, "api/instances/api-1", at(1, `,"ttl":60`)).Lease
-	a.want(t, 204, "DELETE", "/v1/services/api/instances/api-1", "")
-	startSidecar(t, c, "api", "--port=http=8080")
+	last := a.Register(t, "api/instances/api-1", at(1, `,"ttl":60`)).Lease
+	a.Want(t, 204, "DELETE", "/v1/services/api/instances/api-1", "")
+	harness.StartSidecar(t, c, "api", "--port=http=8080")
 	// Wait for the registrar's address, because DNS may still show the deleted instance.
-	awaitAddresses(t, c.Members[0].DNS, "api.default.svc.muster.internal.", "127.0.0.1")
+	harness.AwaitAddresses(t, c.Members[0].DNS, "api.default.svc.muster.internal.", "127.0.0.1")
 	renew(409, last, "the registrar")
 }

@@ -1,4 +1,4 @@
-package e2e
+package services
 
 import (
 	"encoding/json"
@@ -14,18 +14,19 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/discovery/httpapi"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // These tests check that Muster avoids known failure modes of other registries. Similar tests for
-// DNS are in dns_pitfalls_test.go and dnsserver, for resolvers in internal/test/ecosystem, and for
+// DNS are in dns_cache_test.go and dnsserver, for resolvers in internal/test/ecosystem, and for
 // streams in registry_http_test.go and discovery/httpapi.
 
 // statuses counts a service's instances by status. It also counts the instances that receive
 // traffic.
-func (a api) statuses(t *testing.T, service string) map[string]int {
+func statuses(t *testing.T, a harness.RegistryAPI, service string) map[string]int {
 	t.Helper()
 	var s httpapi.Service
-	if err := json.Unmarshal([]byte(a.want(t, 200, "GET", "/v1/services/"+service+"?status=any", "")), &s); err != nil {
+	if err := json.Unmarshal([]byte(a.Want(t, 200, "GET", "/v1/services/"+service+"?status=any", "")), &s); err != nil {
 		t.Fatal(err)
 	}
 	counts := map[string]int{}
@@ -43,26 +44,27 @@ func (a api) statuses(t *testing.T, service string) map[string]int {
 func TestSuspectInstancesAreMarkedAndEventuallyRemoved(t *testing.T) {
 	t.Parallel()
 	const agents, each, ttl = 12, 5, 3
-	c := startCluster(t, 1, "--suspect-time=4s")
+	c := harness.StartCluster(t, 1, "--suspect-time=4s")
 	m := c.Members[0]
-	a := registryOf(m)
-	cl := connect(t, m.Client)
+	a := harness.RegistryOf(m)
+	cl := harness.Connect(t, m.Client)
 	var leases []string
 	for i := range agents {
 		body := fmt.Sprintf(`{"endpoints":[{"name":"http","addr":"10.0.0.%d","port":1}],"ttl":%d}`, i+1, ttl)
-		g := a.register(t, fmt.Sprintf("web/instances/a%d-0", i), body)
+		g := a.Register(t, fmt.Sprintf("web/instances/a%d-0", i), body)
 		leases = append(leases, g.Lease)
 		for k := range each - 1 {
 			body := strings.Replace(body, fmt.Sprintf(`"ttl":%d`, ttl), fmt.Sprintf(`"lease":%q`, g.Lease), 1)
-			a.register(t, fmt.Sprintf("web/instances/a%d-%d", i, k+1), body)
+			a.Register(t, fmt.Sprintf("web/instances/a%d-%d", i, k+1), body)
 		}
 	}
-	lock := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, waitTimeout), ttl))
-	must[*clientv3.PutResponse](t)(cl.Put(within(t, waitTimeout), "lock/x", "", clientv3.WithLease(lock.ID)))
+	lock := harness.Must[*clientv3.LeaseGrantResponse](t)(cl.Grant(harness.Within(t, harness.WaitTimeout), ttl))
+	harness.Must[*clientv3.PutResponse](t)(cl.Put(harness.Within(t, harness.WaitTimeout), "lock/x",
+		"", clientv3.WithLease(lock.ID)))
 	renewing := leases
 	renew := func() {
 		for _, l := range renewing {
-			a.want(t, 200, "POST", "/v1/leases/"+l+"/renew", "")
+			a.Want(t, 200, "POST", "/v1/leases/"+l+"/renew", "")
 		}
 	}
 	renew() // give all leases the same deadline, however long registration took
@@ -70,43 +72,49 @@ func TestSuspectInstancesAreMarkedAndEventuallyRemoved(t *testing.T) {
 	renewing = leases[: agents/2 : agents/2]
 	await := func(what string, ok func() bool) time.Duration {
 		t.Helper()
-		eventually(t, what, func() bool { renew(); return ok() })
+		harness.Eventually(t, what, func() bool { renew(); return ok() })
 		return time.Since(began)
 	}
-	isFree := func() bool { return len(get(t, cl, "lock/x").Kvs) == 0 }
+	isFree := func() bool { return len(harness.Get(t, cl, "lock/x").Kvs) == 0 }
 	if took := await("the lock is free", isFree); took > (ttl+2)*time.Second {
 		t.Errorf("the lock's lease of %d s ended after %v", ttl, took)
 	}
 	half := agents / 2 * each
-	await("half of them are suspect", func() bool { return a.statuses(t, "web")["SUSPECT"] == half })
-	if got := a.statuses(t, "web"); got["serving"] != half || got["PASSING"] != half {
+	await("half of them are suspect", func() bool { return statuses(t, a, "web")["SUSPECT"] == half })
+	if got := statuses(t, a, "web"); got["serving"] != half || got["PASSING"] != half {
 		t.Errorf("%v, want half of them marked, and the other half served", got)
 	}
-	if records, code := querySRV(m.DNS, webName); records == 0 || code != dns.RcodeSuccess {
+	if records, code := harness.QuerySRV(m.DNS, harness.WebName); records == 0 || code != dns.RcodeSuccess {
 		t.Errorf("DNS has %d answers, code %d", records, code)
 	}
-	if r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+m.Client, "alarm", "list"); !strings.Contains(r.stdout, "alarm:SUSPECT") {
-		t.Errorf("no alarm: %s%s", r.stdout, r.stderr)
+	r := harness.RunProgram(t, nil, "", harness.Muster, "ctl", "--endpoints="+m.Client, "alarm", "list")
+	if !strings.Contains(r.Stdout, "alarm:SUSPECT") {
+		t.Errorf("no alarm: %s%s", r.Stdout, r.Stderr)
 	}
-	if r := must[*clientv3.AlarmResponse](t)(cl.AlarmList(within(t, waitTimeout))); len(r.Alarms) != 0 {
+	if r := harness.Must[*clientv3.AlarmResponse](t)(
+		cl.AlarmList(harness.Within(t, harness.WaitTimeout))); len(r.Alarms) != 0 {
 		t.Errorf("etcd clients see %v and would consider the member unhealthy", r.Alarms)
 	}
-	if r := must[*clientv3.StatusResponse](t)(cl.Status(within(t, waitTimeout), m.Client)); len(r.Errors) != 0 {
+	if r := harness.Must[*clientv3.StatusResponse](t)(cl.Status(harness.Within(t, harness.WaitTimeout),
+		m.Client)); len(r.Errors) != 0 {
 		t.Errorf("status has %q", r.Errors)
 	}
 	// One instance resumes renewing, and another registers again.
 	renewing = append(renewing, leases[agents/2])
-	a.register(t, fmt.Sprintf("web/instances/a%d-0", agents-1), `{"endpoints":[{"addr":"10.0.0.9","port":1}],"ttl":60}`)
-	await("instances that renew are no longer suspect", func() bool { return a.statuses(t, "web")["PASSING"] == half+each+1 })
-	took := await("the other instances are removed", func() bool { return a.statuses(t, "web")["SUSPECT"] == 0 })
+	a.Register(t, fmt.Sprintf("web/instances/a%d-0", agents-1), `{"endpoints":[{"addr":"10.0.0.9","port":1}],"ttl":60}`)
+	await("instances that renew are no longer suspect", func() bool {
+		return statuses(t, a, "web")["PASSING"] == half+each+1
+	})
+	took := await("the other instances are removed", func() bool { return statuses(t, a, "web")["SUSPECT"] == 0 })
 	if took < 4*time.Second || took > 20*time.Second {
 		t.Errorf("the suspect instances were removed after %v", took)
 	}
-	if got := a.statuses(t, "web")["PASSING"]; got != half+each+1 {
+	if got := statuses(t, a, "web")["PASSING"]; got != half+each+1 {
 		t.Errorf("%d instances are left, want %d", got, half+each+1)
 	}
 	await("the alarm ends", func() bool {
-		return runProgram(t, nil, "", muster, "ctl", "--endpoints="+m.Client, "alarm", "list").stdout == ""
+		return harness.RunProgram(t, nil, "", harness.Muster, "ctl", "--endpoints="+m.Client,
+			"alarm", "list").Stdout == ""
 	})
 }
 
@@ -115,8 +123,8 @@ func TestSuspectInstancesAreMarkedAndEventuallyRemoved(t *testing.T) {
 func TestLeaderStallExpiresNoRenewedLeases(t *testing.T) {
 	t.Parallel()
 	const leases, ttl = 1000, 4
-	c := startCluster(t, 3)
-	stalled := c.Leader(t, connect(t, c.Endpoints()...))
+	c := harness.StartCluster(t, 3)
+	stalled := c.Leader(t, harness.Connect(t, c.Endpoints()...))
 	// Use only the other members, because a connection to the stalled member would hang silently.
 	var others []string
 	for _, m := range c.Members {
@@ -124,10 +132,10 @@ func TestLeaderStallExpiresNoRenewedLeases(t *testing.T) {
 			others = append(others, m.Client)
 		}
 	}
-	cl := connect(t, others...)
+	cl := harness.Connect(t, others...)
 	var ended atomic.Int64
 	for range leases {
-		l := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, waitTimeout), ttl))
+		l := harness.Must[*clientv3.LeaseGrantResponse](t)(cl.Grant(harness.Within(t, harness.WaitTimeout), ttl))
 		// Do not use WithRequireLeader: it makes the client drop its leases as soon as there is no
 		// leader.
 		alive, err := cl.KeepAlive(t.Context(), l.ID)
@@ -146,17 +154,18 @@ func TestLeaderStallExpiresNoRenewedLeases(t *testing.T) {
 	leader := c.Leader(t, cl)
 	leader.Kill()
 	leader.Start(t)
-	if n := len(must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(within(t, waitTimeout))).Leases); n != leases || ended.Load() != 0 {
+	n := len(harness.Must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(harness.Within(t, harness.WaitTimeout))).Leases)
+	if n != leases || ended.Load() != 0 {
 		t.Errorf("%d of %d leases are left, and %d clients abandoned their leases", n, leases, ended.Load())
 	}
 }
 
 // A registry that has just started and has loaded nothing yet must not return empty results.
 func TestRestartedMemberGivesNoEmptyAnswers(t *testing.T) {
-	c := startCluster(t, 1)
+	c := harness.StartCluster(t, 1)
 	m := c.Members[0]
-	a := registryOf(m)
-	a.register(t, "web/instances/a", `{"endpoints":[{"addr":"10.0.0.7","port":1}],"ttl":3600}`)
+	a := harness.RegistryOf(m)
+	a.Register(t, "web/instances/a", `{"endpoints":[{"addr":"10.0.0.7","port":1}],"ttl":3600}`)
 	for range 3 {
 		m.Kill()
 		wrong := make(chan string, 1)
@@ -186,9 +195,9 @@ func TestRestartedMemberGivesNoEmptyAnswers(t *testing.T) {
 			t.Fatal(text)
 		}
 	}
-	a.want(t, 204, "DELETE", "/v1/services/web/instances/a", "")
-	eventually(t, "deregistering the last instance takes effect", func() bool {
-		_, body := a.do(t, "GET", "/v1/sd/prometheus", "")
+	a.Want(t, 204, "DELETE", "/v1/services/web/instances/a", "")
+	harness.Eventually(t, "deregistering the last instance takes effect", func() bool {
+		_, body := a.Do(t, "GET", "/v1/sd/prometheus", "")
 		return body == "[]\n"
 	})
 }
@@ -197,38 +206,40 @@ func TestRestartedMemberGivesNoEmptyAnswers(t *testing.T) {
 func TestRegistrationsOnOneLeaseAreIndependent(t *testing.T) {
 	t.Parallel()
 	const ttl = 2
-	a := registryOf(startCluster(t, 1).Members[0])
-	g := a.register(t, "one/instances/a", fmt.Sprintf(`{"endpoints":[{"addr":"10.0.0.7","port":1}],"ttl":%d}`, ttl))
+	a := harness.RegistryOf(harness.StartCluster(t, 1).Members[0])
+	g := a.Register(t, "one/instances/a", fmt.Sprintf(`{"endpoints":[{"addr":"10.0.0.7","port":1}],"ttl":%d}`, ttl))
 	for _, name := range []string{"two", "three", "four"} {
-		a.register(t, name+"/instances/a", fmt.Sprintf(`{"endpoints":[{"addr":"10.0.0.7","port":1}],"lease":%q}`, g.Lease))
+		a.Register(t, name+"/instances/a",
+			fmt.Sprintf(`{"endpoints":[{"addr":"10.0.0.7","port":1}],"lease":%q}`, g.Lease))
 	}
-	a.want(t, 204, "DELETE", "/v1/services/four/instances/a?lease="+g.Lease, "")
+	a.Want(t, 204, "DELETE", "/v1/services/four/instances/a?lease="+g.Lease, "")
 	renewal := time.NewTicker(ttl * time.Second / 3)
 	defer renewal.Stop()
 	for began := time.Now(); time.Since(began) < 3*ttl*time.Second; <-renewal.C {
-		a.want(t, 200, "POST", "/v1/leases/"+g.Lease+"/renew", "")
+		a.Want(t, 200, "POST", "/v1/leases/"+g.Lease+"/renew", "")
 	}
 	for _, name := range []string{"one", "two", "three"} {
-		a.want(t, 200, "GET", "/v1/services/"+name, "", `"id":"a"`)
+		a.Want(t, 200, "GET", "/v1/services/"+name, "", `"id":"a"`)
 	}
 }
 
 // A lookup of the namespace "user" must not match "user-admin", and a lookup of the service "web"
 // must not match "web-admin". They would match if the key prefix had no trailing slash.
 func TestHTTPLookupDoesNotMatchLongerNames(t *testing.T) {
-	a := registryOf(startCluster(t, 1).Members[0])
+	a := harness.RegistryOf(harness.StartCluster(t, 1).Members[0])
 	var last int64
 	for _, name := range []string{"web.user", "web-admin.user", "web.user-admin"} {
-		last = a.register(t, name+"/instances/of-"+strings.ReplaceAll(name, ".", "-"), `{"endpoints":[{"addr":"10.0.0.7","port":1}]}`).Rev
+		last = a.Register(t, name+"/instances/of-"+strings.ReplaceAll(name, ".", "-"),
+			`{"endpoints":[{"addr":"10.0.0.7","port":1}]}`).Rev
 	}
 	// The first query is served from the store, and the second from memory.
 	for _, from := range []string{fmt.Sprintf("?min_rev=%d", last), "?min_rev=1"} {
-		body := a.want(t, 200, "GET", "/v1/services/web.user"+from, "", "of-web-user")
+		body := a.Want(t, 200, "GET", "/v1/services/web.user"+from, "", "of-web-user")
 		if strings.Contains(body, "admin") {
 			t.Errorf("web.user%s: %s", from, body)
 		}
 	}
-	if body := a.want(t, 200, "GET", "/v1/services?namespace=user", ""); strings.Contains(body, "user-admin") {
+	if body := a.Want(t, 200, "GET", "/v1/services?namespace=user", ""); strings.Contains(body, "user-admin") {
 		t.Errorf("namespace user: %s", body)
 	}
 }
@@ -236,15 +247,15 @@ func TestHTTPLookupDoesNotMatchLongerNames(t *testing.T) {
 // A flapping check must not rewrite the other instances of its registrar, which could make them
 // appear unhealthy for a moment.
 func TestFlappingCheckDoesNotRewriteOtherInstances(t *testing.T) {
-	a := registryOf(startCluster(t, 1).Members[0])
+	a := harness.RegistryOf(harness.StartCluster(t, 1).Members[0])
 	for _, id := range []string{"a", "b", "c"} {
-		a.register(t, "web/instances/"+id, `{"endpoints":[{"addr":"10.0.0.7","port":1}]}`)
+		a.Register(t, "web/instances/"+id, `{"endpoints":[{"addr":"10.0.0.7","port":1}]}`)
 	}
-	s := a.follow(t, "/v1/services/web?status=any", "")
+	s := followEvents(t, a, "/v1/services/web?status=any", "")
 	s.want(t, "snapshot", `"id":"c"`)
 	for i := range 20 {
 		status := []string{"CRITICAL", "PASSING"}[i%2]
-		a.want(t, 204, "PUT", "/v1/services/web/instances/b/health", fmt.Sprintf(`{"status":%q}`, status))
+		a.Want(t, 204, "PUT", "/v1/services/web/instances/b/health", fmt.Sprintf(`{"status":%q}`, status))
 		name, data := s.next(t)
 		if name != "change" || !strings.Contains(data, `"changed":[{"id":"b"`) || strings.Count(data, `"id":`) != 1 || !strings.Contains(data, status) {
 			t.Fatalf("%s %s, want b alone, %s", name, data, status)
@@ -254,8 +265,9 @@ func TestFlappingCheckDoesNotRewriteOtherInstances(t *testing.T) {
 
 // Permission to register a service must not allow a user to run commands on hosts.
 func TestRegistrationCannotRunCommands(t *testing.T) {
-	a := registryOf(startCluster(t, 1).Members[0])
+	a := harness.RegistryOf(harness.StartCluster(t, 1).Members[0])
 	for _, check := range []string{`"checks":[{"exec":["id"]}]`, `"check":{"script":"id"}`, `"check":{"args":["id"]}`, `"exec":["id"]`} {
-		a.want(t, 400, "PUT", "/v1/services/web/instances/a", `{"endpoints":[{"addr":"10.0.0.7","port":1}],`+check+`}`, "unknown field")
+		a.Want(t, 400, "PUT", "/v1/services/web/instances/a",
+			`{"endpoints":[{"addr":"10.0.0.7","port":1}],`+check+`}`, "unknown field")
 	}
 }

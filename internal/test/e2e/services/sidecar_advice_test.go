@@ -1,4 +1,4 @@
-package e2e
+package services
 
 import (
 	"slices"
@@ -6,6 +6,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -17,18 +18,19 @@ func sidecarArgs(node, dataDir string, more ...string) []string {
 
 func TestASidecarIsNotToldToRevokeAnAgent(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
+	c := harness.StartManaged(t, 1)
 	spent, valid := c.TokenFile(t, "--for=agent"), c.TokenFile(t, "--for=agent")
 	named := c.TokenFile(t, "--for=agent", "--name=h2")
-	newConfinedHost(t, "h1", "{name: web, addr: 10.0.0.1, ports: {http: 80}}").launch(t, "--enroll-file", spent)
-	newConfinedHost(t, "h2", "{name: web, addr: 10.0.0.2, ports: {http: 80}}").launch(t, "--enroll-file", named)
-	awaitAddresses(t, c.Members[0].DNS, webName, "10.0.0.1", "10.0.0.2")
+	harness.NewConfinedHost(t, "h1", "{name: web, addr: 10.0.0.1, ports: {http: 80}}").Launch(t, "--enroll-file", spent)
+	harness.NewConfinedHost(t, "h2", "{name: web, addr: 10.0.0.2, ports: {http: 80}}").Launch(t, "--enroll-file", named)
+	harness.AwaitAddresses(t, c.Members[0].DNS, harness.WebName, "10.0.0.1", "10.0.0.2")
 
 	checkAdvice := func(node, token, want, unwanted string) {
 		t.Helper()
-		r := runProgram(t, homeEnv(t.TempDir()), "", muster, sidecarArgs(node, t.TempDir(), "--enroll-file", token)...)
-		if r.code == 0 || !strings.Contains(r.stderr, want) || strings.Contains(r.stderr, unwanted) {
-			t.Errorf("exit code %d and %q, want a failure with %q and without %q", r.code, r.stderr, want, unwanted)
+		r := harness.RunProgram(t, harness.HomeEnv(t.TempDir()), "", harness.Muster,
+			sidecarArgs(node, t.TempDir(), "--enroll-file", token)...)
+		if r.Code == 0 || !strings.Contains(r.Stderr, want) || strings.Contains(r.Stderr, unwanted) {
+			t.Errorf("exit code %d and %q, want a failure with %q and without %q", r.Code, r.Stderr, want, unwanted)
 		}
 	}
 	checkAdvice("h1", valid, "'muster agent'", "--name h1")
@@ -37,41 +39,43 @@ func TestASidecarIsNotToldToRevokeAnAgent(t *testing.T) {
 
 	// A free or revoked name has no holder to protect.
 	checkAdvice("h3", spent, "token create --for agent", "'muster agent'")
-	c.run(t, "identity revoke agent:h1")
+	c.Run(t, "identity revoke agent:h1")
 	checkAdvice("h1", valid, "--name h1", "'muster agent'")
 }
 
 func TestASecondCopyIsToldAboutItsID(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
+	c := harness.StartManaged(t, 1)
 	args := sidecarArgs("h1", t.TempDir(), "--enroll-file", c.TokenFile(t, "--for=agent"))
-	startCopy := func(more ...string) *process {
-		return start(t, program.NewOutput(), "", homeEnv(t.TempDir()), muster, slices.Concat(args, more)...)
+	startCopy := func(more ...string) *harness.Process {
+		return harness.Start(t, program.NewOutput(), "", harness.HomeEnv(t.TempDir()), harness.Muster,
+			slices.Concat(args, more)...)
 	}
 
 	startCopy("--addr=10.0.0.1")
-	awaitAddresses(t, c.Members[0].DNS, webName, "10.0.0.1")
-	startCopy("--addr=10.0.0.2").Await(t, waitTimeout, "--id")
+	harness.AwaitAddresses(t, c.Members[0].DNS, harness.WebName, "10.0.0.1")
+	startCopy("--addr=10.0.0.2").Await(t, harness.WaitTimeout, "--id")
 	startCopy("--addr=10.0.0.3", "--id=other")
-	awaitAddresses(t, c.Members[0].DNS, webName, "10.0.0.2", "10.0.0.3")
+	harness.AwaitAddresses(t, c.Members[0].DNS, harness.WebName, "10.0.0.2", "10.0.0.3")
 }
 
 func TestDaemonsWithoutATokenNameTheCause(t *testing.T) {
 	t.Parallel()
-	member := startManaged(t, 1).Members[0].Client
-	var daemons []*process
+	member := harness.StartManaged(t, 1).Members[0].Client
+	var daemons []*harness.Process
 	for _, args := range [][]string{
 		sidecarArgs("h1", "data", "--endpoints", member),
 		sidecarArgs("h1", "data", "--endpoints", "https://"+member),
 		sidecarArgs("h1", "data", "--endpoints", member, "--addr=10.0.0.1"),
-		{"agent", "--data-dir=data", "--endpoints", member, "--dns-listen", freePort(t), "--service=web:80"},
-		{"dns", "--endpoints", member, "--listen", freePort(t)},
+		{"agent", "--data-dir=data", "--endpoints", member, "--dns-listen", harness.FreePort(t), "--service=web:80"},
+		{"dns", "--endpoints", member, "--listen", harness.FreePort(t)},
 	} {
-		daemons = append(daemons, start(t, program.NewOutput(), t.TempDir(), homeEnv(t.TempDir()), muster, args...))
+		daemons = append(daemons,
+			harness.Start(t, program.NewOutput(), t.TempDir(), harness.HomeEnv(t.TempDir()), harness.Muster, args...))
 	}
 
 	for _, p := range daemons {
-		p.Await(t, waitTimeout, "token create")
+		p.Await(t, harness.WaitTimeout, "token create")
 		if log := p.Log(); strings.Contains(log, "--addr") || strings.Contains(log, "has an address") {
 			t.Errorf("the log blames the address:\n%s", log)
 		}
@@ -80,14 +84,14 @@ func TestDaemonsWithoutATokenNameTheCause(t *testing.T) {
 
 func TestASidecarThatWaitsToEnrollStopsCleanly(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
+	c := harness.StartManaged(t, 1)
 	args := sidecarArgs("h1", t.TempDir(), "--enroll-file", c.TokenFile(t, "--for=agent"), "--", "false")
 	c.Members[0].Kill()
 
-	p := start(t, program.NewOutput(), "", homeEnv(t.TempDir()), muster, args...)
-	p.Await(t, waitTimeout, "enroll")
+	p := harness.Start(t, program.NewOutput(), "", harness.HomeEnv(t.TempDir()), harness.Muster, args...)
+	p.Await(t, harness.WaitTimeout, "enroll")
 	p.Signal(t, syscall.SIGTERM)
-	if state := p.Wait(t, waitTimeout); !state.Success() {
+	if state := p.Wait(t, harness.WaitTimeout); !state.Success() {
 		t.Errorf("%v, want success:\n%s", state, p.Log())
 	}
 }

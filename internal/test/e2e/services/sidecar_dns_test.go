@@ -1,4 +1,4 @@
-package e2e
+package services
 
 import (
 	"fmt"
@@ -15,51 +15,10 @@ import (
 	"github.com/miekg/dns"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
-
-const (
-	webName = "web.default.svc.muster.internal."
-	// sidecarTTL is the shortest TTL that a registrar accepts.
-	sidecarTTL = 3 * time.Second
-)
-
-// querySRV returns the number of SRV records for name and the response code, or -1 if the server
-// did not respond.
-func querySRV(server, name string) (records, code int) {
-	c := dns.Client{Timeout: time.Second}
-	r, _, err := c.Exchange(new(dns.Msg).SetQuestion(name, dns.TypeSRV), server)
-	if err != nil {
-		return 0, -1
-	}
-	return len(r.Answer), r.Rcode
-}
-
-// awaitAnswer queries DNS in a tight loop until the answer for name has the wanted number of
-// records. It returns the time of that answer.
-func awaitAnswer(t *testing.T, server, name string, want int) time.Time {
-	t.Helper()
-	for deadline := time.Now().Add(waitTimeout); ; {
-		records, code := querySRV(server, name)
-		now := time.Now()
-		if records == want && (code == dns.RcodeSuccess || code == dns.RcodeNameError) {
-			return now
-		}
-		if now.After(deadline) {
-			t.Fatalf("%s has %d SRV records at %s (response code %d), want %d", name, records, server, code, want)
-		}
-	}
-}
-
-// startSidecar starts a registrar for a service.
-func startSidecar(t *testing.T, c *Cluster, name string, args ...string) *process {
-	t.Helper()
-	return start(t, program.NewOutput(), t.TempDir(), nil, muster, append([]string{
-		"registrar", "run", "--name=" + name, "--id=" + name + "-1", "--addr=127.0.0.1", "--ttl=" + sidecarTTL.String(),
-		"--endpoints=" + strings.Join(c.Endpoints(), ","), "--drain-delay=200ms",
-	}, args...)...)
-}
 
 // awaitRegistration returns the time at which the watch reports the instance.
 func awaitRegistration(t *testing.T, ch clientv3.WatchChan) time.Time {
@@ -72,7 +31,7 @@ func awaitRegistration(t *testing.T, ch clientv3.WatchChan) time.Time {
 					return time.Now()
 				}
 			}
-		case <-within(t, waitTimeout).Done():
+		case <-harness.Within(t, harness.WaitTimeout).Done():
 			t.Fatal("no instance is registered")
 		}
 	}
@@ -80,56 +39,59 @@ func awaitRegistration(t *testing.T, ch clientv3.WatchChan) time.Time {
 
 func TestDNSAddsSidecarPromptlyAndRemovesItAfterKill(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3)
-	cl := connect(t, c.Endpoints()...)
+	c := harness.StartCluster(t, 3)
+	cl := harness.Connect(t, c.Endpoints()...)
 	server := c.Members[0].DNS
-	awaitAnswer(t, server, webName, 0) // wait for the DNS index to load
+	harness.AwaitAnswer(t, server, harness.WebName, 0) // wait for the DNS index to load
 	var visible, whole, gone []time.Duration
 	for i := range 5 {
 		name := fmt.Sprintf("web%d", i)
 		fqdn := name + ".default.svc.muster.internal."
-		watch := cl.Watch(watchContext(t), "/muster/v1/inst/default/"+name+"/", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+		watch := cl.Watch(harness.WatchContext(t), "/muster/v1/inst/default/"+name+"/", clientv3.WithPrefix(),
+			clientv3.WithCreatedNotify())
 		<-watch
 		began := time.Now()
-		p := startSidecar(t, c, name, "--port=http=8080")
+		p := harness.StartSidecar(t, c, name, "--port=http=8080")
 		put := awaitRegistration(t, watch)
-		answered := awaitAnswer(t, server, fqdn, 1)
+		answered := harness.AwaitAnswer(t, server, fqdn, 1)
 		visible, whole = append(visible, max(0, answered.Sub(put))), append(whole, answered.Sub(began))
 		if i > 1 {
 			continue // measure the effect of a kill only in the first two rounds
 		}
 		killed := time.Now()
 		p.Kill()
-		took := awaitAnswer(t, server, fqdn, 0).Sub(killed)
+		took := harness.AwaitAnswer(t, server, fqdn, 0).Sub(killed)
 		gone = append(gone, took)
-		if took > sidecarTTL+time.Second {
-			t.Errorf("DNS still returned %s %v after the sidecar was killed (TTL %v)", name, took, sidecarTTL)
+		if took > harness.SidecarTTL+time.Second {
+			t.Errorf("DNS still returned %s %v after the sidecar was killed (TTL %v)", name, took, harness.SidecarTTL)
 		}
 	}
 	logDurations(t, "from the registration (seen by a watch) to the DNS answer", visible)
 	logDurations(t, "from the start of the sidecar to the DNS answer", whole)
 	logDurations(t, "from kill -9 of the sidecar to no answer", gone)
 	// Use the median, because scheduling can delay a single sample.
-	if m := median(visible); m > 50*time.Millisecond {
+	if m := harness.Median(visible); m > 50*time.Millisecond {
 		t.Errorf("DNS needs %v to know a registration, want at most 50 ms", m)
 	}
 }
 
 func TestDigGetsTheServiceWithItsAddress(t *testing.T) {
 	dig := prereq.Program(t, "dig")
-	c := startCluster(t, 1)
+	c := harness.StartCluster(t, 1)
 	m := c.Members[0]
-	elsewhere := freePort(t)
-	start(t, program.NewOutput(), t.TempDir(), nil, muster, "dns", "--endpoints="+m.Client, "--listen="+elsewhere)
+	elsewhere := harness.FreePort(t)
+	harness.Start(t, program.NewOutput(), t.TempDir(), nil, harness.Muster, "dns",
+		"--endpoints="+m.Client, "--listen="+elsewhere)
 	backend := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer backend.Close()
 	_, port, err := net.SplitHostPort(backend.Listener.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := startSidecar(t, c, "web", "--port=http="+port, "--tag=v2", "--check=http:/healthz", "--check-interval=200ms", "--", "sleep", "1000")
-	awaitAnswer(t, m.DNS, webName, 1)
-	awaitAnswer(t, elsewhere, webName, 1)
+	p := harness.StartSidecar(t, c, "web", "--port=http="+port, "--tag=v2", "--check=http:/healthz",
+		"--check-interval=200ms", "--", "sleep", "1000")
+	harness.AwaitAnswer(t, m.DNS, harness.WebName, 1)
+	harness.AwaitAnswer(t, elsewhere, harness.WebName, 1)
 	for _, server := range []string{m.DNS, elsewhere} {
 		_, dnsPort, err := net.SplitHostPort(server)
 		if err != nil {
@@ -137,11 +99,12 @@ func TestDigGetsTheServiceWithItsAddress(t *testing.T) {
 		}
 		digs := func(args ...string) string {
 			t.Helper()
-			r := runProgram(t, nil, "", dig, append([]string{"@127.0.0.1", "-p", dnsPort, "+time=2", "+tries=1"}, args...)...)
-			if r.code != 0 {
-				t.Fatalf("dig %v exits with %d:\n%s%s", args, r.code, r.stdout, r.stderr)
+			r := harness.RunProgram(t, nil, "", dig,
+				append([]string{"@127.0.0.1", "-p", dnsPort, "+time=2", "+tries=1"}, args...)...)
+			if r.Code != 0 {
+				t.Fatalf("dig %v exits with %d:\n%s%s", args, r.Code, r.Stdout, r.Stderr)
 			}
-			return r.stdout
+			return r.Stdout
 		}
 		for _, question := range [][]string{
 			{"web.default.svc.muster.internal", "SRV"},
@@ -174,65 +137,67 @@ func TestDigGetsTheServiceWithItsAddress(t *testing.T) {
 	// On SIGTERM the sidecar removes the instance from DNS, stops the command, and then deletes the
 	// instance's key.
 	p.Signal(t, syscall.SIGTERM)
-	p.Wait(t, waitTimeout)
+	p.Wait(t, harness.WaitTimeout)
 	for _, server := range []string{m.DNS, elsewhere} {
-		awaitAnswer(t, server, webName, 0)
+		harness.AwaitAnswer(t, server, harness.WebName, 0)
 	}
-	cl := connect(t, m.Client)
-	for _, kv := range get(t, cl, "/muster/v1/", clientv3.WithPrefix()).Kvs {
+	cl := harness.Connect(t, m.Client)
+	for _, kv := range harness.Get(t, cl, "/muster/v1/", clientv3.WithPrefix()).Kvs {
 		// The cluster remembers the service's check for the next instance.
 		if string(kv.Key) != "/muster/v1/passed/default/web" {
 			t.Errorf("left behind after a graceful shutdown: %v", kv)
 		}
 	}
-	if l := must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(within(t, waitTimeout))); len(l.Leases) > 0 {
+	l := harness.Must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(harness.Within(t, harness.WaitTimeout)))
+	if len(l.Leases) > 0 {
 		t.Errorf("leases left behind: %v", l.Leases)
 	}
-	requireNoTrace(t, "the sidecar", p.Log())
+	harness.RequireNoTrace(t, "the sidecar", p.Log())
 }
 
 func TestSidecarReregistersAfterOutage(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 1)
+	c := harness.StartCluster(t, 1)
 	m := c.Members[0]
-	separate := freePort(t)
-	start(t, program.NewOutput(), t.TempDir(), nil, muster, "dns", "--endpoints="+m.Client, "--listen="+separate)
-	p := startSidecar(t, c, "web", "--port=http=8080")
-	awaitAnswer(t, m.DNS, webName, 1)
-	awaitAnswer(t, separate, webName, 1)
+	separate := harness.FreePort(t)
+	harness.Start(t, program.NewOutput(), t.TempDir(), nil, harness.Muster, "dns",
+		"--endpoints="+m.Client, "--listen="+separate)
+	p := harness.StartSidecar(t, c, "web", "--port=http=8080")
+	harness.AwaitAnswer(t, m.DNS, harness.WebName, 1)
+	harness.AwaitAnswer(t, separate, harness.WebName, 1)
 
 	// Keep the cluster down for longer than the lease's TTL.
 	m.Kill()
-	away := time.NewTimer(sidecarTTL + time.Second)
-	if records, code := querySRV(separate, webName); records != 1 || code != dns.RcodeSuccess {
+	away := time.NewTimer(harness.SidecarTTL + time.Second)
+	if records, code := harness.QuerySRV(separate, harness.WebName); records != 1 || code != dns.RcodeSuccess {
 		t.Error("a DNS server that is disconnected from the store must answer from its cache")
 	}
 	<-away.C
 	m.Start(t)
-	awaitAnswer(t, m.DNS, webName, 1)
+	harness.AwaitAnswer(t, m.DNS, harness.WebName, 1)
 
 	// Use another client to remove the sidecar's key and lease.
-	cl := connect(t, m.Client)
-	for _, l := range must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(within(t, waitTimeout))).Leases {
-		must[*clientv3.LeaseRevokeResponse](t)(cl.Revoke(within(t, waitTimeout), l.ID))
+	cl := harness.Connect(t, m.Client)
+	for _, l := range harness.Must[*clientv3.LeaseLeasesResponse](t)(
+		cl.Leases(harness.Within(t, harness.WaitTimeout))).Leases {
+		harness.Must[*clientv3.LeaseRevokeResponse](t)(cl.Revoke(harness.Within(t, harness.WaitTimeout), l.ID))
 	}
 	began := time.Now()
-	awaitAnswer(t, m.DNS, webName, 1)
-	awaitAnswer(t, separate, webName, 1)
+	harness.AwaitAnswer(t, m.DNS, harness.WebName, 1)
+	harness.AwaitAnswer(t, separate, harness.WebName, 1)
 	t.Logf("registered again %v after the lease was revoked", time.Since(began))
 
 	// Suspend the sidecar until its lease expires.
 	p.Signal(t, syscall.SIGSTOP)
-	awaitAnswer(t, m.DNS, webName, 0)
+	harness.AwaitAnswer(t, m.DNS, harness.WebName, 0)
 	p.Signal(t, syscall.SIGCONT)
-	awaitAnswer(t, m.DNS, webName, 1)
-	requireNoTrace(t, "the sidecar", p.Log())
+	harness.AwaitAnswer(t, m.DNS, harness.WebName, 1)
+	harness.RequireNoTrace(t, "the sidecar", p.Log())
 }
 
 // logDurations logs measured durations.
 func logDurations(t *testing.T, what string, d []time.Duration) {
 	t.Helper()
-	t.Logf("%s: median %v, longest %v", what, median(d).Round(100*time.Microsecond), slices.Max(d).Round(100*time.Microsecond))
+	t.Logf("%s: median %v, longest %v",
+		what, harness.Median(d).Round(100*time.Microsecond), slices.Max(d).Round(100*time.Microsecond))
 }
-
-func median(d []time.Duration) time.Duration { return slices.Sorted(slices.Values(d))[len(d)/2] }

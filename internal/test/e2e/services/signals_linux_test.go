@@ -1,4 +1,4 @@
-package e2e
+package services
 
 import (
 	"fmt"
@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	shared "github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/prereq"
@@ -338,7 +339,7 @@ type signalRun struct {
 func (r *signalRun) run(args string) string {
 	r.t.Helper()
 	words := append(strings.Fields(args), "--endpoints", r.endpoint)
-	p, err := program.Start(program.NewOutput(), "", nil, muster, words...)
+	p, err := program.Start(program.NewOutput(), "", nil, harness.Muster, words...)
 	shared.Do(r.t, err)
 	<-p.Done
 	if !p.Cmd.ProcessState.Success() {
@@ -351,7 +352,8 @@ func (r *signalRun) start(in signalSetting, args, command string) {
 	r.dir, r.output = r.t.TempDir(), program.NewOutput()
 	shared.Do(r.t, os.WriteFile(filepath.Join(r.dir, "job.py"), []byte(reportingJob), 0o600))
 	shared.Do(r.t, os.WriteFile(filepath.Join(r.dir, "call.sh"), []byte(callingScript), 0o600))
-	line := fmt.Sprintf(in.line, fmt.Sprintf("sh call.sh '%s' %s --endpoints %s %s", muster, args, r.endpoint, command))
+	line := fmt.Sprintf(in.line,
+		fmt.Sprintf("sh call.sh '%s' %s --endpoints %s %s", harness.Muster, args, r.endpoint, command))
 
 	// The tests themselves may run under nohup, or in the background.
 	cmd := exec.Command("env", "--default-signal", "sh", "-c", line)

@@ -1,4 +1,4 @@
-package e2e
+package services
 
 import (
 	"fmt"
@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
@@ -53,48 +54,48 @@ func TestSilentHostsLeaveLookupsBeforeTheirLeasesExpire(t *testing.T) {
 
 func TestSmallServiceSurvivesItsAgentsWhileItAcceptsConnections(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
+	c := harness.StartManaged(t, 1)
 	token := c.TokenFile(t, "--for=agent", "--uses=9")
 	addresses := []string{"127.0.1.1", "127.0.1.2"}
-	var hosts []enrolledHost
+	var hosts []harness.EnrolledHost
 	var applications []net.Listener
 	for n, address := range addresses {
-		l := must[net.Listener](t)(net.Listen("tcp", address+":0"))
+		l := harness.Must[net.Listener](t)(net.Listen("tcp", address+":0"))
 		defer l.Close()
 		const settings = "node-name: h%d\nnode-addr: %s\nlease-ttl: 8s\nservices: [{name: web, ports: {http: %d}}]\n"
-		h := newEnrolledHost(t, fmt.Sprintf(settings, n+1, address, l.Addr().(*net.TCPAddr).Port))
-		h.launch(t, nil, "--enroll-file", token)
+		h := harness.NewEnrolledHost(t, fmt.Sprintf(settings, n+1, address, l.Addr().(*net.TCPAddr).Port))
+		h.Launch(t, nil, "--enroll-file", token)
 		hosts, applications = append(hosts, h), append(applications, l)
 	}
-	awaitAddresses(t, c.Members[0].DNS, webName, addresses...)
-	c.await(t, "node list -w table", `(?s)h1.* up.*h2.* up`)
+	harness.AwaitAddresses(t, c.Members[0].DNS, harness.WebName, addresses...)
+	awaitCtl(t, c, "node list -w table", `(?s)h1.* up.*h2.* up`)
 	for _, h := range hosts {
 		h.Kill()
 	}
-	c.await(t, "node list --all", `(?s)h1.*lost.*h2.*lost`)
+	awaitCtl(t, c, "node list --all", `(?s)h1.*lost.*h2.*lost`)
 
 	// These readers have never seen the instances registered.
 	readers := []string{c.Members[0].DNS}
 	for _, follow := range []string{"all", "used"} {
-		h := newEnrolledHost(t, fmt.Sprintf("node-name: reader-%s\nfollow: %[1]s\n", follow))
-		h.launch(t, nil, "--enroll-file", token)
+		h := harness.NewEnrolledHost(t, fmt.Sprintf("node-name: reader-%s\nfollow: %[1]s\n", follow))
+		h.Launch(t, nil, "--enroll-file", token)
 		for n := range 400 { // so many misses make the agent consult the list of names
-			awaitAddresses(t, h.dns, fmt.Sprintf("no%d-%s", n, webName))
+			harness.AwaitAddresses(t, h.DNS, fmt.Sprintf("no%d-%s", n, harness.WebName))
 		}
-		awaitAddresses(t, h.dns, webName, addresses...)
-		h.awaitStatus(t, "default/web/h2-web is in")
-		readers = append(readers, h.dns)
+		harness.AwaitAddresses(t, h.DNS, harness.WebName, addresses...)
+		h.AwaitStatus(t, "default/web/h2-web is in")
+		readers = append(readers, h.DNS)
 	}
 	awaitEverywhere := func(want ...string) {
 		t.Helper()
 		for _, reader := range readers {
-			awaitAddresses(t, reader, webName, want...)
+			harness.AwaitAddresses(t, reader, harness.WebName, want...)
 		}
 	}
 	awaitEverywhere(addresses...)
-	c.await(t, "explain service web", "h1-web is in")
+	awaitCtl(t, c, "explain service web", "h1-web is in")
 
-	c.run(t, "node revoke h1")
+	c.Run(t, "node revoke h1")
 	awaitEverywhere(addresses[1])
 	_ = applications[1].Close()
 	awaitEverywhere()
@@ -102,56 +103,56 @@ func TestSmallServiceSurvivesItsAgentsWhileItAcceptsConnections(t *testing.T) {
 
 func TestFiltersFindAKeptInstanceBesideConfirmedOnes(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 1)
-	c.run(t, "user add app:secret")
-	c.run(t, "user grant-role app root")
+	c := harness.StartManaged(t, 1)
+	c.Run(t, "user add app:secret")
+	c.Run(t, "user grant-role app root")
 	token := c.TokenFile(t, "--for=agent", "--uses=9")
-	var hosts []enrolledHost
+	var hosts []harness.EnrolledHost
 	for n, tag := range []string{"primary", "replica"} {
 		address := fmt.Sprint("127.0.1.", n+1)
-		l := must[net.Listener](t)(net.Listen("tcp", address+":0"))
+		l := harness.Must[net.Listener](t)(net.Listen("tcp", address+":0"))
 		defer l.Close()
 		const settings = "node-name: %s\nnode-addr: %s\nlease-ttl: 8s\n" +
 			"services: [{name: web, ports: {http: %d}, tags: [%[1]s]}]\n"
-		h := newEnrolledHost(t, fmt.Sprintf(settings, tag, address, l.Addr().(*net.TCPAddr).Port))
-		h.launch(t, nil, "--enroll-file", token)
+		h := harness.NewEnrolledHost(t, fmt.Sprintf(settings, tag, address, l.Addr().(*net.TCPAddr).Port))
+		h.Launch(t, nil, "--enroll-file", token)
 		hosts = append(hosts, h)
 	}
-	awaitAddresses(t, c.Members[0].DNS, webName, "127.0.1.1", "127.0.1.2")
-	c.await(t, "node list -w table", `(?s)primary.* up.*replica.* up`)
+	harness.AwaitAddresses(t, c.Members[0].DNS, harness.WebName, "127.0.1.1", "127.0.1.2")
+	awaitCtl(t, c, "node list -w table", `(?s)primary.* up.*replica.* up`)
 	hosts[0].Kill()
-	c.await(t, "node list --all", `primary.*lost`)
+	awaitCtl(t, c, "node list --all", `primary.*lost`)
 
 	query := "/v1/health/service/web?passing&filter=" + url.QueryEscape(`"primary" in Service.Tags`)
-	eventually(t, "Consul's API returns the primary", func() bool {
-		_, got := requestAs(t, "app:secret", "GET", hosts[1].consul+query, "")
+	harness.Eventually(t, "Consul's API returns the primary", func() bool {
+		_, got := harness.RequestAs(t, "app:secret", "GET", hosts[1].Consul+query, "")
 		return strings.Contains(got, "127.0.1.1")
 	})
 }
 
 func TestRecreatedFleetDoesNotWaitForTheSuspectTime(t *testing.T) {
 	t.Parallel()
-	c := startManaged(t, 3)
+	c := harness.StartManaged(t, 3)
 	token := c.TokenFile(t, "--for=agent", "--ephemeral", "--free-after=1s", "--uses=9")
-	var old []enrolledHost
+	var old []harness.EnrolledHost
 	for n := 1; n <= 3; n++ {
-		old = append(old, launchEphemeral(t, token, fmt.Sprint("h", n), fmt.Sprint("127.0.1.", n)))
+		old = append(old, harness.LaunchEphemeral(t, token, fmt.Sprint("h", n), fmt.Sprint("127.0.1.", n)))
 	}
-	awaitAddresses(t, c.Members[0].DNS, webName, "127.0.1.1", "127.0.1.2", "127.0.1.3")
-	c.run(t, "service drain web/h1-web")
+	harness.AwaitAddresses(t, c.Members[0].DNS, harness.WebName, "127.0.1.1", "127.0.1.2", "127.0.1.3")
+	c.Run(t, "service drain web/h1-web")
 	for _, h := range old {
 		h.Kill()
 	}
-	c.await(t, "node list -w table", `(?s)suspect.*suspect.*suspect`)
+	awaitCtl(t, c, "node list -w table", `(?s)suspect.*suspect.*suspect`)
 
-	launchEphemeral(t, token, "h1", "127.0.2.1")
-	launchEphemeral(t, token, "h2", "127.0.2.2")
-	awaitAddresses(t, c.Members[0].DNS, webName, "127.0.2.1", "127.0.2.2")
-	c.awaitIdentity(t, "agent:h3", "active") // nobody waits for this name
+	harness.LaunchEphemeral(t, token, "h1", "127.0.2.1")
+	harness.LaunchEphemeral(t, token, "h2", "127.0.2.2")
+	harness.AwaitAddresses(t, c.Members[0].DNS, harness.WebName, "127.0.2.1", "127.0.2.2")
+	c.AwaitIdentity(t, "agent:h3", "active") // nobody waits for this name
 }
 
-// await runs a command of ctl until its output matches a pattern.
-func (c *managedCluster) await(t *testing.T, command, pattern string) {
+// awaitCtl runs a command of ctl until its output matches a pattern.
+func awaitCtl(t *testing.T, c *harness.ManagedCluster, command, pattern string) {
 	t.Helper()
-	c.awaitOutput(t, regexp.MustCompile(pattern).MatchString, strings.Fields(command)...)
+	c.AwaitOutput(t, regexp.MustCompile(pattern).MatchString, strings.Fields(command)...)
 }

@@ -1,4 +1,4 @@
-package e2e
+package upgrade
 
 import (
 	"context"
@@ -10,6 +10,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // A load writes continuously and keeps a lease alive until it is stopped.
@@ -30,9 +32,9 @@ type writer struct {
 	longest time.Duration
 }
 
-func startLoad(t *testing.T, c *Cluster) *load {
+func startLoad(t *testing.T, c *harness.Cluster) *load {
 	t.Helper()
-	return startLoadThrough(t, connect(t, c.Endpoints()...))
+	return startLoadThrough(t, harness.Connect(t, c.Endpoints()...))
 }
 
 func startLoadThrough(t *testing.T, cl *clientv3.Client) *load {
@@ -40,9 +42,9 @@ func startLoadThrough(t *testing.T, cl *clientv3.Client) *load {
 	ctx, stop := context.WithCancel(t.Context())
 	putCtx, stopPuts := context.WithCancel(ctx)
 	l := &load{stop: stop, stopPuts: stopPuts, kept: make(chan error, 1)}
-	l.lease = must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, waitTimeout), 20)).ID
-	put(t, cl, "held", "", clientv3.WithLease(l.lease))
-	alive := must[<-chan *clientv3.LeaseKeepAliveResponse](t)(cl.KeepAlive(ctx, l.lease))
+	l.lease = harness.Must[*clientv3.LeaseGrantResponse](t)(cl.Grant(harness.Within(t, harness.WaitTimeout), 20)).ID
+	harness.Put(t, cl, "held", "", clientv3.WithLease(l.lease))
+	alive := harness.Must[<-chan *clientv3.LeaseKeepAliveResponse](t)(cl.KeepAlive(ctx, l.lease))
 	go func() {
 		for range alive {
 		}
@@ -92,18 +94,18 @@ func (l *load) longest() (d time.Duration) {
 func (l *load) awaitProgress(t *testing.T) {
 	t.Helper()
 	before := l.written()
-	eventually(t, "writes continue", func() bool { return l.written() > before+20 })
+	harness.Eventually(t, "writes continue", func() bool { return l.written() > before+20 })
 }
 
 // finish stops the load and checks that every member has all acknowledged writes.
-func (l *load) finish(t *testing.T, c *Cluster) {
+func (l *load) finish(t *testing.T, c *harness.Cluster) {
 	t.Helper()
 	l.haltWriters()
 	c.CatchUp(t)
 	for _, m := range c.Members {
-		l.requireStored(t, m.Name, connect(t, m.Client))
+		l.requireStored(t, m.Name, harness.Connect(t, m.Client))
 	}
-	c.requireSameHistory(t)
+	c.RequireSameHistory(t)
 	l.halt(t)
 }
 
@@ -128,11 +130,12 @@ func (l *load) requireStored(t *testing.T, name string, cl *clientv3.Client) {
 	t.Helper()
 	for i := range l.writers {
 		written := l.writers[i].written.Load()
-		if n := get(t, cl, loadKey(i, 0), clientv3.WithRange(loadKey(i, written)), clientv3.WithCountOnly()).Count; n != written {
+		n := harness.Get(t, cl, loadKey(i, 0), clientv3.WithRange(loadKey(i, written)), clientv3.WithCountOnly()).Count
+		if n != written {
 			t.Errorf("%s has %d keys of %d that were acknowledged", name, n, written)
 		}
 	}
-	if len(get(t, cl, "held").Kvs) != 1 {
+	if len(harness.Get(t, cl, "held").Kvs) != 1 {
 		t.Errorf("%s lacks the key of a lease that was kept alive", name)
 	}
 }

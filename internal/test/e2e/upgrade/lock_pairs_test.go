@@ -1,4 +1,4 @@
-package e2e
+package upgrade
 
 import (
 	"fmt"
@@ -9,6 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/sdk"
@@ -26,25 +27,25 @@ type contender struct {
 // checkLockPairs makes each kind of client wait for each other kind. old is the last release's
 // binary, whose ctl also stands for its Go packages.
 func checkLockPairs(t *testing.T, old string) {
-	c := newCluster(t, 2)
+	c := harness.NewCluster(t, 2)
 	c.Members[1].Program = old
 	c.StartAll(t)
 	member, oldMember := c.Members[0], c.Members[1]
 	c.Members = c.Members[:1]
-	agent, etcd := startClientAgent(t, c), connect(t, member.Client)
-	client := must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: c.Endpoints()}))
+	agent, etcd := harness.StartClientAgent(t, c), harness.Connect(t, member.Client)
+	client := harness.Must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: c.Endpoints()}))
 	t.Cleanup(func() { client.Close() })
 	endpoint := "--endpoints=" + member.Client
 	contenders := []contender{
 		{name: "Go", acquire: acquireInGo(client)},
-		{name: "ctl", acquire: acquireByCommand(muster, "ctl", endpoint)},
+		{name: "ctl", acquire: acquireByCommand(harness.Muster, "ctl", endpoint)},
 		{name: "a member's service", acquire: acquireByService(etcd)},
-		{name: "an agent's service", acquire: acquireByService(connect(t, agent.etcd))},
+		{name: "an agent's service", acquire: acquireByService(harness.Connect(t, agent.Etcd))},
 		{name: "HTTP", acquire: acquireOverHTTP(member.URL(member.Client)), trims: true},
 		{name: "etcd's Go client", acquire: acquireWithEtcd(etcd), etcd: true},
 		{name: "etcdctl", acquire: acquireByCommand(prereq.Program(t, "etcdctl"), endpoint), etcd: true},
 		{name: "the released ctl", acquire: acquireByCommand(old, "ctl", endpoint)},
-		{name: "the released service", acquire: acquireByService(connect(t, oldMember.Client))},
+		{name: "the released service", acquire: acquireByService(harness.Connect(t, oldMember.Client))},
 	}
 	var names sync.WaitGroup // they mostly wait, so run more at once than t.Parallel would
 	defer names.Wait()
@@ -73,16 +74,17 @@ func everyPair(all []contender) (sequence []contender) {
 
 // takeTurns starts each contender while the previous one is the holder.
 func takeTurns(t *testing.T, cl *clientv3.Client, observer *election.Observer, c claim, sequence []contender) {
-	ctx := within(t, 5*time.Minute)
+	ctx := harness.Within(t, 5*time.Minute)
 	awaitKeys := func(n int64) (r *clientv3.GetResponse) {
-		eventually(t, fmt.Sprint(c.name, " has ", n, " keys"), func() bool {
-			r = must[*clientv3.GetResponse](t)(cl.Get(ctx, strings.TrimSuffix(c.name, "/")+"/", clientv3.WithPrefix()))
+		harness.Eventually(t, fmt.Sprint(c.name, " has ", n, " keys"), func() bool {
+			r = harness.Must[*clientv3.GetResponse](t)(cl.Get(ctx,
+				strings.TrimSuffix(c.name, "/")+"/", clientv3.WithPrefix()))
 			return r.Count == n
 		})
 		return r
 	}
 	holder := sequence[0]
-	release := must[func() error](t)(holder.acquire(ctx, c))
+	release := harness.Must[func() error](t)(holder.acquire(ctx, c))
 	for _, next := range sequence[1:] {
 		key := string(awaitKeys(1).Kvs[0].Key)
 		if l, _, err := observer.Leader(ctx); err != nil || l.Key != key {
@@ -117,7 +119,7 @@ func takeTurns(t *testing.T, cl *clientv3.Client, observer *election.Observer, c
 func overlaps(acquired <-chan struct{}, expected bool) bool {
 	timeout := 25 * time.Millisecond
 	if expected {
-		timeout = waitTimeout
+		timeout = harness.WaitTimeout
 	}
 	select {
 	case <-acquired:

@@ -1,4 +1,4 @@
-package e2e
+package upgrade
 
 import (
 	"crypto/sha256"
@@ -15,6 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/test/compat"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -42,43 +43,35 @@ templates:
 // A sampleSite consists of two data centers, named "us" and "eu". The first has an agent, and a
 // link that replicates data from the second.
 type sampleSite struct {
-	us, eu *Member
-	agent  *agentHost
-	link   *process
+	us, eu *harness.Member
+	agent  *harness.AgentHost
+	link   *harness.Process
 }
 
 func newSampleSite(t *testing.T, dir string) *sampleSite {
 	t.Helper()
-	member := func(name string) *Member {
-		m := newMember(t, name, storedAt, "--initial-cluster="+name+"=http://127.0.0.1:2380", "--initial-cluster-token="+name, "--bcrypt-cost=4")
+	member := func(name string) *harness.Member {
+		m := harness.NewMember(t, name, storedAt, "--initial-cluster="+name+"=http://127.0.0.1:2380",
+			"--initial-cluster-token="+name, "--bcrypt-cost=4")
 		m.Dir = filepath.Join(dir, name)
 		return m
 	}
-	return &sampleSite{us: member("us"), eu: member("eu"), agent: newAgentHost(t, dir, sampleAgentConfig)}
+	return &sampleSite{us: member("us"), eu: member("eu"), agent: harness.NewAgentHost(t, dir, sampleAgentConfig)}
 }
 
 func (s *sampleSite) startLink(t *testing.T) {
 	t.Helper()
-	s.link = start(t, program.NewOutput(), "", nil, muster, "link", "eu", "--endpoints", s.us.Client, "--user", rootLogin,
+	s.link = harness.Start(t, program.NewOutput(), "", nil, harness.Muster, "link", "eu", "--endpoints",
+		s.us.Client, "--user", rootLogin,
 		"--from", s.eu.Client, "--keys", "/shared/=/eu/shared/", "--data-dir", t.TempDir())
 }
 
-// mustCtl runs a command of muster ctl that must succeed, and returns its output.
-func mustCtl(t *testing.T, endpoint string, args ...string) string {
-	t.Helper()
-	r := runProgram(t, nil, "", muster, append([]string{"ctl", "--endpoints", endpoint}, args...)...)
-	if r.code != 0 {
-		t.Fatalf("muster ctl %v: %+v", args, r)
-	}
-	return r.stdout
-}
-
 // registerAt registers an instance over HTTP, and returns its lease.
-func registerAt(t *testing.T, login string, m *Member, service, addr, ttl string) string {
+func registerAt(t *testing.T, login string, m *harness.Member, service, addr, ttl string) string {
 	t.Helper()
 	var answer struct{ Lease string }
 	body := fmt.Sprintf(`{"endpoints": [{"addr": %q, "port": 80}], "ttl": %q}`, addr, ttl)
-	text := mustRequest(t, login, "PUT", m.Client+"/v1/services/"+service+"/instances/a", body)
+	text := harness.MustRequest(t, login, "PUT", m.Client+"/v1/services/"+service+"/instances/a", body)
 	if err := json.Unmarshal([]byte(text), &answer); err != nil {
 		t.Fatal(err)
 	}
@@ -92,15 +85,17 @@ func (s *sampleSite) checkLookups(t *testing.T) {
 	for name, addr := range map[string]string{
 		"web.svc": "10.0.0.1", "mailer.svc": "10.0.0.1", "legacy.svc": "10.0.0.1", "db.svc.eu.dc": "10.2.0.1", "printer": "10.0.0.9",
 	} {
-		awaitAddresses(t, s.agent.dns, name+".muster.internal", addr)
+		harness.AwaitAddresses(t, s.agent.DNS, name+".muster.internal", addr)
 	}
-	if got := mustRequest(t, readerLogin, "GET", s.agent.http+"/v1/services/web", ""); !strings.Contains(got, "10.0.0.1") {
+	got := harness.MustRequest(t, readerLogin, "GET", s.agent.HTTP+"/v1/services/web", "")
+	if !strings.Contains(got, "10.0.0.1") {
 		t.Errorf("web over HTTP: %s", got)
 	}
-	if got := mustCtl(t, s.agent.etcd, "--user", readerLogin, "get", "config/limit", "--consistency=s", "--print-value-only"); got != "10\n" {
+	if got := harness.MustCtl(t, s.agent.Etcd, "--user", readerLogin, "get", "config/limit", "--consistency=s",
+		"--print-value-only"); got != "10\n" {
 		t.Errorf("config/limit from the agent's copy: got %q, want 10", got)
 	}
-	if got := s.agent.rendered(); got != "10 10.0.0.5" {
+	if got := s.agent.Rendered(); got != "10 10.0.0.5" {
 		t.Errorf("the template has rendered %q; want the key and the expired instance", got)
 	}
 }
@@ -120,27 +115,30 @@ func TestRecordReleasedAgentData(t *testing.T) {
 		"user add " + rootLogin, "user grant-role root root", "user add " + readerLogin, "role add reader", "user grant-role anne reader",
 		"role grant-permission reader read /muster/ --prefix", "role grant-permission reader read config/ --prefix", "auth enable",
 	} {
-		mustCtl(t, s.us.Client, strings.Fields(command)...)
+		harness.MustCtl(t, s.us.Client, strings.Fields(command)...)
 	}
-	mustCtl(t, s.eu.Client, "dc", "name", "eu")
-	mustCtl(t, s.eu.Client, "put", "/shared/a", "1")
+	harness.MustCtl(t, s.eu.Client, "dc", "name", "eu")
+	harness.MustCtl(t, s.eu.Client, "put", "/shared/a", "1")
 	registerAt(t, "", s.eu, "db", "10.2.0.1", "1h")
 	lease := registerAt(t, rootLogin, s.us, "expired", "10.0.0.5", "1h")
 	s.startLink(t)
-	s.agent.start(t, muster, s.us.Client)
-	mustRequest(t, rootLogin, "PUT", s.agent.http+"/v1/agent/services/mailer", `{"ports": {"smtp": 25}}`)
-	mustRequest(t, rootLogin, "PUT", s.agent.consul+"/v1/agent/service/register", `{"Name": "legacy", "Port": 81, "Tags": ["v1"]}`)
-	mustRequest(t, rootLogin, "PUT", s.agent.consul+"/v1/kv/flagged?flags=42", "x")
-	eventually(t, "the template is rendered", func() bool { return s.agent.rendered() == "10 10.0.0.5" })
-	mustRequest(t, rootLogin, "DELETE", s.us.Client+"/v1/leases/"+lease, "")
-	awaitAddresses(t, s.agent.dns, "expired.svc.muster.internal")
+	s.agent.Start(t, harness.Muster, s.us.Client)
+	harness.MustRequest(t, rootLogin, "PUT", s.agent.HTTP+"/v1/agent/services/mailer", `{"ports": {"smtp": 25}}`)
+	harness.MustRequest(t, rootLogin, "PUT", s.agent.Consul+"/v1/agent/service/register",
+		`{"Name": "legacy", "Port": 81, "Tags": ["v1"]}`)
+	harness.MustRequest(t, rootLogin, "PUT", s.agent.Consul+"/v1/kv/flagged?flags=42", "x")
+	harness.Eventually(t, "the template is rendered", func() bool { return s.agent.Rendered() == "10 10.0.0.5" })
+	harness.MustRequest(t, rootLogin, "DELETE", s.us.Client+"/v1/leases/"+lease, "")
+	harness.AwaitAddresses(t, s.agent.DNS, "expired.svc.muster.internal")
 	cl := asUser(t, s.us.Client, "root", "sesame")
-	eventually(t, "the link has copied the key", func() bool { return len(get(t, cl, "/eu/shared/a").Kvs) == 1 })
+	harness.Eventually(t, "the link has copied the key", func() bool {
+		return len(harness.Get(t, cl, "/eu/shared/a").Kvs) == 1
+	})
 	s.checkLookups(t)
 
-	s.agent.stop(t)
+	s.agent.Stop(t)
 	s.link.Signal(t, syscall.SIGTERM)
-	s.link.Wait(t, waitTimeout)
+	s.link.Wait(t, harness.WaitTimeout)
 	s.us.Stop(t)
 	s.eu.Stop(t)
 	if err := pack(filepath.Join(compat.Folder(t), compat.Recording(), agentArchive), dir); err != nil {
@@ -149,7 +147,7 @@ func TestRecordReleasedAgentData(t *testing.T) {
 }
 
 func TestFilesOfEarlierAgentsAndLinksOpen(t *testing.T) {
-	archives := must[[]string](t)(filepath.Glob(filepath.Join(compat.Folder(t), "*", agentArchive)))
+	archives := harness.Must[[]string](t)(filepath.Glob(filepath.Join(compat.Folder(t), "*", agentArchive)))
 	if len(archives) == 0 && compat.Recording() == "" {
 		t.Fatal("no release has an " + agentArchive)
 	}
@@ -162,19 +160,20 @@ func TestFilesOfEarlierAgentsAndLinksOpen(t *testing.T) {
 			}
 			// Rename the template's state file for this test's directory. The file's name is a hash
 			// of the absolute path of the template's destination.
-			state := must[[]string](t)(filepath.Glob(filepath.Join(dir, "agent", "template-*.json")))[0]
+			state := harness.Must[[]string](t)(filepath.Glob(filepath.Join(dir, "agent", "template-*.json")))[0]
 			name := fmt.Sprintf("template-%.8x.json", sha256.Sum256([]byte(filepath.Join(dir, "out"))))
 			if err := os.Rename(state, filepath.Join(dir, "agent", name)); err != nil {
 				t.Fatal(err)
 			}
 
 			s := newSampleSite(t, dir)
-			s.agent.start(t, muster, s.us.Client)
+			s.agent.Start(t, harness.Muster, s.us.Client)
 			s.checkLookups(t) // served from the agent's saved data: the cluster is not running
-			if status, _ := requestAs(t, "anne:wrong", "GET", s.agent.http+"/v1/services/web", ""); status == http.StatusOK {
+			status, _ := harness.RequestAs(t, "anne:wrong", "GET", s.agent.HTTP+"/v1/services/web", "")
+			if status == http.StatusOK {
 				t.Error("the agent accepts a wrong password")
 			}
-			s.agent.stop(t)
+			s.agent.Stop(t)
 			s.checkResumption(t)
 		})
 	}
@@ -188,7 +187,7 @@ func (s *sampleSite) checkResumption(t *testing.T) {
 	cl := asUser(t, s.us.Client, "root", "sesame")
 	identities := func() map[string]string {
 		found := map[string]string{}
-		for _, kv := range get(t, cl, "", clientv3.WithPrefix()).Kvs {
+		for _, kv := range harness.Get(t, cl, "", clientv3.WithPrefix()).Kvs {
 			if key := string(kv.Key); strings.Contains(key, "/inst/") && !strings.Contains(key, "/later/") || key == "/eu/shared/a" {
 				found[key] = fmt.Sprintf("created at %d with lease %x", kv.CreateRevision, kv.Lease)
 			}
@@ -197,33 +196,40 @@ func (s *sampleSite) checkResumption(t *testing.T) {
 	}
 	before := identities()
 	registerAt(t, "", s.eu, "later", "10.2.0.2", "1h")
-	mustCtl(t, s.eu.Client, "put", "/shared/b", "2")
-	put(t, cl, "config/limit", "20")
+	harness.MustCtl(t, s.eu.Client, "put", "/shared/b", "2")
+	harness.Put(t, cl, "config/limit", "20")
 	s.startLink(t)
-	s.agent.start(t, muster, s.us.Client)
+	s.agent.Start(t, harness.Muster, s.us.Client)
 
-	awaitAddresses(t, s.agent.dns, "later.svc.eu.dc.muster.internal", "10.2.0.2")
-	eventually(t, "the link copies a new key", func() bool { return len(get(t, cl, "/eu/shared/b").Kvs) == 1 })
-	eventually(t, "the template has the new value and the expired instance", func() bool { return s.agent.rendered() == "20 10.0.0.5" })
-	eventually(t, "the agent is ready", func() bool {
-		return runProgram(t, nil, "", muster, "agent", "status", "--ready", "--data-dir", filepath.Join(s.agent.dir, "agent")).code == 0
+	harness.AwaitAddresses(t, s.agent.DNS, "later.svc.eu.dc.muster.internal", "10.2.0.2")
+	harness.Eventually(t, "the link copies a new key", func() bool {
+		return len(harness.Get(t, cl, "/eu/shared/b").Kvs) == 1
+	})
+	harness.Eventually(t, "the template has the new value and the expired instance", func() bool {
+		return s.agent.Rendered() == "20 10.0.0.5"
+	})
+	harness.Eventually(t, "the agent is ready", func() bool {
+		return harness.RunProgram(t, nil, "", harness.Muster, "agent", "status", "--ready", "--data-dir",
+			filepath.Join(s.agent.Dir, "agent")).Code == 0
 	})
 	if after := identities(); len(before) != 5 || !maps.Equal(before, after) {
 		t.Errorf("registrations and replicas were\n%v\nand are now\n%v", before, after)
 	}
 	for url, want := range map[string]string{
-		s.agent.http + "/v1/agent/services":   `"mailer"`,
-		s.agent.consul + "/v1/agent/services": `"legacy"`,
-		s.agent.consul + "/v1/kv/flagged":     `"Flags":42`,
+		s.agent.HTTP + "/v1/agent/services":   `"mailer"`,
+		s.agent.Consul + "/v1/agent/services": `"legacy"`,
+		s.agent.Consul + "/v1/kv/flagged":     `"Flags":42`,
 	} {
-		if got := mustRequest(t, rootLogin, "GET", url, ""); !strings.Contains(got, want) {
+		if got := harness.MustRequest(t, rootLogin, "GET", url, ""); !strings.Contains(got, want) {
 			t.Errorf("%s: got %s, want %s in it", url, got, want)
 		}
 	}
-	if got := mustCtl(t, s.us.Client, "--user", rootLogin, "queue", "take", "jobs"); !strings.Contains(got, "first") {
+	if got := harness.MustCtl(t, s.us.Client, "--user", rootLogin, "queue", "take",
+		"jobs"); !strings.Contains(got, "first") {
 		t.Errorf("the queue's item: got %q, want first", got)
 	}
-	if got := mustCtl(t, s.us.Client, "--user", rootLogin, "topic", "subscribe", "news", "--from=oldest", "--count=1"); got != "second\n" {
+	if got := harness.MustCtl(t, s.us.Client, "--user", rootLogin, "topic", "subscribe", "news", "--from=oldest",
+		"--count=1"); got != "second\n" {
 		t.Errorf("the topic's message: got %q, want second", got)
 	}
 }

@@ -1,4 +1,4 @@
-package e2e
+package upgrade
 
 import (
 	"fmt"
@@ -8,6 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // Release 0.1.0 wrote the three data directories of this sample, at feature level 1. The member m3
@@ -23,23 +24,24 @@ func TestThreeMembersWithTheFirstReleasedDataOpenWhileOneIsDead(t *testing.T) {
 	if err := unpack(threeOldMembers, dir); err != nil {
 		t.Fatal(err)
 	}
-	var members []*Member
+	var members []*harness.Member
 	for _, n := range []string{"1", "2", "3"} {
-		m := newMember(t, "m"+n)
+		m := harness.NewMember(t, "m"+n)
 		m.Dir, m.Client, m.Peer = filepath.Join(dir, m.Name), "127.0.0.1:"+n+"2379", "127.0.0.1:"+n+"2380"
 		members = append(members, m)
 	}
-	requireData := func(m *Member, want string) {
+	requireData := func(m *harness.Member, want string) {
 		t.Helper()
 		m.AwaitReady(t)
-		cl, got := connect(t, m.Client), ""
-		for _, kv := range get(t, cl, "app/", clientv3.WithPrefix()).Kvs {
+		cl, got := harness.Connect(t, m.Client), ""
+		for _, kv := range harness.Get(t, cl, "app/", clientv3.WithPrefix()).Kvs {
 			got += fmt.Sprintf("%s=%s@%d leased=%t; ", kv.Key, kv.Value, kv.ModRevision, kv.Lease != 0)
 		}
 		if got != want {
 			t.Errorf("%s has %q, want %q", m.Name, got, want)
 		}
-		if first := get(t, cl, "app/a", clientv3.WithRev(2)).Kvs; len(first) != 1 || string(first[0].Value) != "1" {
+		first := harness.Get(t, cl, "app/a", clientv3.WithRev(2)).Kvs
+		if len(first) != 1 || string(first[0].Value) != "1" {
 			t.Errorf("%s has %v at revision 2", m.Name, first)
 		}
 	}
@@ -49,7 +51,7 @@ func TestThreeMembersWithTheFirstReleasedDataOpenWhileOneIsDead(t *testing.T) {
 	members[1].Launch(t)
 	requireData(members[0], stored)
 	requireData(members[1], stored)
-	put(t, connect(t, members[1].Client), "app/new", "5")
+	harness.Put(t, harness.Connect(t, members[1].Client), "app/new", "5")
 
 	// A majority raises the level only to the floor, because the dead member may support no more.
 	awaitLevel(t, float64(machine.Floor), members[:2]...)

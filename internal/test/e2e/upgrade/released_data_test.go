@@ -1,4 +1,4 @@
-package e2e
+package upgrade
 
 import (
 	"archive/tar"
@@ -25,6 +25,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/test/compat"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -43,28 +44,32 @@ func TestRecordReleasedData(t *testing.T) {
 		t.Skip("for releases: make record-release")
 	}
 	dir := t.TempDir()
-	m := newMember(t, "m1", storedAt, "--initial-cluster=m1=http://127.0.0.1:2380")
+	m := harness.NewMember(t, "m1", storedAt, "--initial-cluster=m1=http://127.0.0.1:2380")
 	m.Dir = filepath.Join(dir, "data")
 	m.Start(t)
-	cl := connect(t, m.Client)
+	cl := harness.Connect(t, m.Client)
 	for i := range 4 {
-		put(t, cl, "app/changed", fmt.Sprint("value ", i))
+		harness.Put(t, cl, "app/changed", fmt.Sprint("value ", i))
 	}
-	put(t, cl, "app/deleted", "soon")
-	put(t, cl, "app/binary", "\x00\xff")
-	must[*clientv3.DeleteResponse](t)(cl.Delete(t.Context(), "app/deleted"))
-	must[*clientv3.CompactResponse](t)(cl.Compact(t.Context(), 5))
-	lease := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(t.Context(), 1_000_000)).ID
-	must[*clientv3.TxnResponse](t)(cl.Txn(t.Context()).Then(clientv3.OpPut("app/leased", "1", clientv3.WithLease(lease)), clientv3.OpPut("app/too", "2")).Commit())
+	harness.Put(t, cl, "app/deleted", "soon")
+	harness.Put(t, cl, "app/binary", "\x00\xff")
+	harness.Must[*clientv3.DeleteResponse](t)(cl.Delete(t.Context(), "app/deleted"))
+	harness.Must[*clientv3.CompactResponse](t)(cl.Compact(t.Context(), 5))
+	lease := harness.Must[*clientv3.LeaseGrantResponse](t)(cl.Grant(t.Context(), 1_000_000)).ID
+	harness.Must[*clientv3.TxnResponse](t)(cl.Txn(t.Context()).Then(clientv3.OpPut("app/leased", "1",
+		clientv3.WithLease(lease)), clientv3.OpPut("app/too", "2")).Commit())
 	user := ""
 	if _, err := cl.RoleAdd(t.Context(), "reader"); err == nil { // 0.1.0 has no authentication
 		user = ", user: root, password_file: " + filepath.Join(dir, "password")
 		for _, err := range []error{
 			os.WriteFile(filepath.Join(dir, "password"), []byte(rootsWord), 0o600),
-			second(cl.RoleGrantPermission(t.Context(), "reader", "app/", "app0", clientv3.PermissionType(clientv3.PermRead))),
-			second(cl.UserAdd(t.Context(), "anne", "secret")), second(cl.UserGrantRole(t.Context(), "anne", "reader")),
-			second(cl.UserAdd(t.Context(), "root", rootsWord)), second(cl.UserGrantRole(t.Context(), "root", "root")),
-			second(cl.AuthEnable(t.Context())),
+			harness.ErrorOf(cl.RoleGrantPermission(t.Context(), "reader", "app/", "app0",
+				clientv3.PermissionType(clientv3.PermRead))),
+			harness.ErrorOf(cl.UserAdd(t.Context(), "anne", "secret")),
+			harness.ErrorOf(cl.UserGrantRole(t.Context(), "anne", "reader")),
+			harness.ErrorOf(cl.UserAdd(t.Context(), "root", rootsWord)),
+			harness.ErrorOf(cl.UserGrantRole(t.Context(), "root", "root")),
+			harness.ErrorOf(cl.AuthEnable(t.Context())),
 		} {
 			if err != nil {
 				t.Fatal(err)
@@ -74,8 +79,8 @@ func TestRecordReleasedData(t *testing.T) {
 	}
 	agent := startAgent(t, filepath.Join(dir, "lease"), m.Client, user)
 	agent.Kill()
-	snapshot := must[io.ReadCloser](t)(cl.Snapshot(t.Context()))
-	db := must[[]byte](t)(io.ReadAll(snapshot))
+	snapshot := harness.Must[io.ReadCloser](t)(cl.Snapshot(t.Context()))
+	db := harness.Must[[]byte](t)(io.ReadAll(snapshot))
 	all := dumpContents(t, cl)
 	m.Stop(t)
 	to := filepath.Join(compat.Folder(t), compat.Recording())
@@ -98,34 +103,37 @@ func TestDataOfEarlierReleasesOpens(t *testing.T) {
 			if err := unpack(filepath.Join(compat.Folder(t), release, "stored.tar.gz"), dir); err != nil {
 				t.Fatal(err)
 			}
-			want := string(read(t, filepath.Join(compat.Folder(t), release, "stored.txt")))
+			want := string(harness.Read(t, filepath.Join(compat.Folder(t), release, "stored.txt")))
 
-			m := newMember(t, "m1", storedAt, "--initial-cluster=m1=http://127.0.0.1:2380")
+			m := harness.NewMember(t, "m1", storedAt, "--initial-cluster=m1=http://127.0.0.1:2380")
 			m.Dir = filepath.Join(dir, "data")
 			m.Start(t)
 			cl := asUser(t, m.Client, "root", rootsWord)
 			if got := dumpContents(t, cl); got != want {
 				t.Errorf("the data directory had\n%s\nand has\n%s", want, got)
 			}
-			before := get(t, cl, "/muster/", clientv3.WithPrefix()).Kvs
+			before := harness.Get(t, cl, "/muster/", clientv3.WithPrefix()).Kvs
 			user := ""
 			if _, err := os.Stat(filepath.Join(dir, "password")); err == nil {
 				user = ", user: root, password_file: " + filepath.Join(dir, "password")
 			}
 			agent := startAgent(t, filepath.Join(dir, "lease"), m.Client, user)
 			for _, kv := range before {
-				if now := get(t, cl, string(kv.Key)).Kvs; len(now) != 1 || now[0].Lease != kv.Lease || now[0].CreateRevision != kv.CreateRevision {
+				now := harness.Get(t, cl, string(kv.Key)).Kvs
+				if len(now) != 1 || now[0].Lease != kv.Lease || now[0].CreateRevision != kv.CreateRevision {
 					t.Errorf("after restarting the registrar with the old lease file: got %v, was %v", now, kv)
 				}
 			}
 			agent.Kill()
 			m.Stop(t)
 
-			r := newMember(t, "m1", storedAt, "--initial-cluster=m1=http://127.0.0.1:2380")
+			r := harness.NewMember(t, "m1", storedAt, "--initial-cluster=m1=http://127.0.0.1:2380")
 			r.Dir = filepath.Join(dir, "restored")
-			if res := runProgram(t, nil, "", muster, "ctl", "snapshot", "restore", filepath.Join(dir, "snapshot.db"), "--bump-revision=0", "--mark-compacted=false", "--data-dir", r.Dir, "--name=m1", storedAt,
-				"--initial-cluster=m1=http://127.0.0.1:2380"); res.code != 0 {
-				t.Fatal(res.stderr)
+			if res := harness.RunProgram(t, nil, "", harness.Muster, "ctl", "snapshot", "restore",
+				filepath.Join(dir, "snapshot.db"), "--bump-revision=0", "--mark-compacted=false", "--data-dir",
+				r.Dir, "--name=m1", storedAt,
+				"--initial-cluster=m1=http://127.0.0.1:2380"); res.Code != 0 {
+				t.Fatal(res.Stderr)
 			}
 			r.Start(t)
 			if got := dumpContents(t, asUser(t, r.Client, "root", rootsWord)); got != want {
@@ -135,12 +143,12 @@ func TestDataOfEarlierReleasesOpens(t *testing.T) {
 	}
 }
 
-func second[T any](_ T, err error) error { return err }
-
 // asUser returns a client that logs in if authentication is enabled.
 func asUser(t *testing.T, endpoint, name, password string) *clientv3.Client {
 	t.Helper()
-	cl, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, DialTimeout: waitTimeout, Username: name, Password: password})
+	cl, err := clientv3.New(clientv3.Config{
+		Endpoints: []string{endpoint}, DialTimeout: harness.WaitTimeout, Username: name, Password: password,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -149,15 +157,15 @@ func asUser(t *testing.T, endpoint, name, password string) *clientv3.Client {
 }
 
 // startAgent starts a registrar and waits until it has registered its service.
-func startAgent(t *testing.T, lease, endpoint, user string) *process {
+func startAgent(t *testing.T, lease, endpoint, user string) *harness.Process {
 	t.Helper()
-	api := freePort(t)
+	api := harness.FreePort(t)
 	file := filepath.Join(t.TempDir(), "registrar.yaml")
 	if err := os.WriteFile(file, fmt.Appendf(nil, agentFile, lease, endpoint, user, api), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	agent := start(t, program.NewOutput(), "", nil, muster, "registrar", "--config", file)
-	eventually(t, "web is registered", func() bool {
+	agent := harness.Start(t, program.NewOutput(), "", nil, harness.Muster, "registrar", "--config", file)
+	harness.Eventually(t, "web is registered", func() bool {
 		r, err := http.Get("http://" + api + "/ready")
 		if err != nil {
 			return false
@@ -171,10 +179,10 @@ func startAgent(t *testing.T, lease, endpoint, user string) *process {
 // dumpContents returns all state that a client can read: every revision, the leases and the users.
 func dumpContents(t *testing.T, cl *clientv3.Client) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), harness.WaitTimeout)
 	defer cancel()
 	var b strings.Builder
-	for rev := must[*clientv3.GetResponse](t)(cl.Get(ctx, "x")).Header.Revision; rev > 0; rev-- {
+	for rev := harness.Must[*clientv3.GetResponse](t)(cl.Get(ctx, "x")).Header.Revision; rev > 0; rev-- {
 		r, err := cl.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(rev))
 		if errors.Is(err, rpctypes.ErrCompacted) {
 			fmt.Fprintf(&b, "revision %d: compacted\n", rev)
@@ -187,10 +195,11 @@ func dumpContents(t *testing.T, cl *clientv3.Client) string {
 			fmt.Fprintf(&b, "  %s = %q, created %d, changed %d, version %d, lease %x\n", kv.Key, kv.Value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease)
 		}
 	}
-	leases := must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(ctx)).Leases
+	leases := harness.Must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(ctx)).Leases
 	slices.SortFunc(leases, func(a, b clientv3.LeaseStatus) int { return cmp.Compare(a.ID, b.ID) })
 	for _, l := range leases {
-		info := must[*clientv3.LeaseTimeToLiveResponse](t)(cl.TimeToLive(ctx, l.ID, clientv3.WithAttachedKeys()))
+		info := harness.Must[*clientv3.LeaseTimeToLiveResponse](t)(cl.TimeToLive(ctx,
+			l.ID, clientv3.WithAttachedKeys()))
 		fmt.Fprintf(&b, "lease %x of %v: %q\n", l.ID, time.Duration(info.GrantedTTL)*time.Second, info.Keys)
 	}
 	users, err := cl.UserList(ctx)
@@ -198,14 +207,14 @@ func dumpContents(t *testing.T, cl *clientv3.Client) string {
 		return b.String() // 0.1.0 has no users
 	}
 	for _, u := range users.Users {
-		fmt.Fprintf(&b, "user %s: %v\n", u, must[*clientv3.AuthUserGetResponse](t)(cl.UserGet(ctx, u)).Roles)
+		fmt.Fprintf(&b, "user %s: %v\n", u, harness.Must[*clientv3.AuthUserGetResponse](t)(cl.UserGet(ctx, u)).Roles)
 	}
-	for _, r := range must[*clientv3.AuthRoleListResponse](t)(cl.RoleList(ctx)).Roles {
+	for _, r := range harness.Must[*clientv3.AuthRoleListResponse](t)(cl.RoleList(ctx)).Roles {
 		// protobuf prints one or two spaces between fields, depending on a hash of the binary.
-		permissions := fmt.Sprint(must[*clientv3.AuthRoleGetResponse](t)(cl.RoleGet(ctx, r)).Perm)
+		permissions := fmt.Sprint(harness.Must[*clientv3.AuthRoleGetResponse](t)(cl.RoleGet(ctx, r)).Perm)
 		fmt.Fprintf(&b, "role %s: %s\n", r, strings.ReplaceAll(permissions, "  ", " "))
 	}
-	if alarms := must[*clientv3.AlarmResponse](t)(cl.AlarmList(ctx)).Alarms; len(alarms) > 0 {
+	if alarms := harness.Must[*clientv3.AlarmResponse](t)(cl.AlarmList(ctx)).Alarms; len(alarms) > 0 {
 		fmt.Fprintln(&b, "alarms", alarms)
 	}
 	return b.String()

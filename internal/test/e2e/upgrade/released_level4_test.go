@@ -1,4 +1,4 @@
-package e2e
+package upgrade
 
 import (
 	"errors"
@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/core/node/recovery"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // This file records and opens the samples that release 0.5.0 added to secureArchive.
@@ -23,13 +24,13 @@ func (s *secureSite) recordNamesake() {
 	s.saveToken("token", "--for=member --name=m2")
 	refused := s.start("", "server --dns-listen= --name=m2 --data-dir=refused --enroll-file=token "+
 		"--listen-client-urls=https://127.0.0.1:6379 --listen-peer-urls=https://127.0.0.1:6380")
-	refused.Wait(s.T, waitTimeout)
-	requireText(s.T, refused.Log(), "which is running")
+	refused.Wait(s.T, harness.WaitTimeout)
+	harness.RequireText(s.T, refused.Log(), "which is running")
 }
 
 // awaitConfirmedTime waits for the time in m1's lock file. A lone member does not write it.
 func (s *secureSite) awaitConfirmedTime() {
-	eventually(s.T, "the lock file holds a time", func() bool { return s.read("m1/lock") != "" })
+	harness.Eventually(s.T, "the lock file holds a time", func() bool { return s.read("m1/lock") != "" })
 }
 
 // recordFleet leaves a host group, a stable address, and a suspect ephemeral host whose check fails.
@@ -42,10 +43,14 @@ func (s *secureSite) recordFleet() {
 
 	const checks = "h4/agent/lease.json.checks"
 	s.awaitFile(checks)
-	eventually(s.T, "the check has a history", func() bool { return strings.Contains(s.read(checks), "history") })
-	eventually(s.T, "h4 has registered", func() bool { return strings.Contains(s.admin("service list"), "broken") })
+	harness.Eventually(s.T, "the check has a history", func() bool {
+		return strings.Contains(s.read(checks), "history")
+	})
+	harness.Eventually(s.T, "h4 has registered", func() bool {
+		return strings.Contains(s.admin("service list"), "broken")
+	})
 	h4.Kill()
-	eventually(s.T, "a host is suspect", func() bool { return s.admin(suspectMarks) != "" })
+	harness.Eventually(s.T, "a host is suspect", func() bool { return s.admin(suspectMarks) != "" })
 
 	s.admin("pki address " + sampleAddress)
 }
@@ -79,8 +84,8 @@ func (s *secureSite) openLevel4Samples() {
 	s.admin("identity list", "h4", "ephemeral")
 	s.admin("pki address", sampleAddress)
 
-	s.agent("h4", "--dns-listen=").Await(s.T, waitTimeout, "registered an instance")
-	eventually(s.T, "h4 is no longer suspect", func() bool { return s.admin(suspectMarks) == "" })
+	s.agent("h4", "--dns-listen=").Await(s.T, harness.WaitTimeout, "registered an instance")
+	harness.Eventually(s.T, "h4 is no longer suspect", func() bool { return s.admin(suspectMarks) == "" })
 
 	s.run("ctl cluster recover --data-dir=recovering")
 	recovered := s.plainServer("recovering")

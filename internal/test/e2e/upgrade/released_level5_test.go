@@ -1,8 +1,10 @@
-package e2e
+package upgrade
 
 import (
 	"path/filepath"
 	"regexp"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // This file records and opens what release 0.6.0 added to the member m1 in secureArchive.
@@ -21,7 +23,7 @@ func (s *secureSite) recordLevel5Samples() {
 	s.admin("user grant-role client:admin reports")
 	s.admin("service set web --best-priority-only")
 
-	s.start("", "ctl --profile=./admin get /app/a --user=mistyped:secret").Wait(s.T, waitTimeout)
+	s.start("", "ctl --profile=./admin get /app/a --user=mistyped:secret").Wait(s.T, harness.WaitTimeout)
 	s.awaitFile("m1/history/refusal-*")
 	s.awaitFile("m1/history/incident-*")
 }
@@ -32,8 +34,8 @@ func (s *secureSite) openLevel5Samples() {
 		"incident": "backup_unverified", "login": "anne", "member": "m2", "refusal": "login refused",
 	} {
 		// The oldest event's ID shows that the answer has more than the events of this run.
-		files := must[[]string](s.T)(filepath.Glob(filepath.Join(s.dir, "m1", "history", kind+"-*")))
-		oldest := regexp.MustCompile(`"id":"[^"]+"`).Find(read(s.T, files[0]))
+		files := harness.Must[[]string](s.T)(filepath.Glob(filepath.Join(s.dir, "m1", "history", kind+"-*")))
+		oldest := regexp.MustCompile(`"id":"[^"]+"`).Find(harness.Read(s.T, files[0]))
 		s.admin(wholeHistory+" --kind="+kind, want, string(oldest))
 	}
 

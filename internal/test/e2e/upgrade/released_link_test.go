@@ -1,10 +1,11 @@
-package e2e
+package upgrade
 
 import (
 	"strings"
 	"time"
 
 	"github.com/musterhq/muster/internal/registry/linkstate"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 )
@@ -14,28 +15,28 @@ import (
 
 const sourceMember = "127.0.0.1:6379"
 
-func (s *secureSite) sourceServer() *process {
+func (s *secureSite) sourceServer() *harness.Process {
 	return s.server("--name=eu --data-dir=linked/eu --listen-client-urls=http://" + sourceMember +
 		" --listen-peer-urls=http://127.0.0.1:6380 --initial-advertise-peer-urls=http://127.0.0.1:6380")
 }
 
-func (s *secureSite) startKeyLink() *process {
+func (s *secureSite) startKeyLink() *harness.Process {
 	return s.start("", "link eu --endpoints="+plainMember+" --from="+sourceMember+" --keys-only --keys=/config/=/eu/")
 }
 
 // copyValue writes a key in the source, and waits until the replica has the value.
 func (s *secureSite) copyValue(value string) {
-	put(s.T, connect(s.T, sourceMember), "/config/a", value)
-	replica := connect(s.T, plainMember)
-	eventually(s.T, "the link has copied "+value, func() bool {
-		r := get(s.T, replica, "/eu/a")
+	harness.Put(s.T, harness.Connect(s.T, sourceMember), "/config/a", value)
+	replica := harness.Connect(s.T, plainMember)
+	harness.Eventually(s.T, "the link has copied "+value, func() bool {
+		r := harness.Get(s.T, replica, "/eu/a")
 		return r.Count > 0 && string(r.Kvs[0].Value) == value
 	})
 }
 
 // hasOverwriteInCursor reports whether the link's cursor names the key and the link's last write.
 func (s *secureSite) hasOverwriteInCursor() bool {
-	client := must[*sdk.Client](s.T)(sdk.Open(s.Context(), sdk.Config{Endpoints: []string{plainMember}}))
+	client := harness.Must[*sdk.Client](s.T)(sdk.Open(s.Context(), sdk.Config{Endpoints: []string{plainMember}}))
 	defer client.Close()
 
 	copies, _, err := linkstate.KeyCopies(s.Context(), client)
@@ -55,7 +56,7 @@ func (s *secureSite) recordKeyLink() {
 	// The cursor names a key whose local deletion the link has undone.
 	s.stop(link)
 	s.run(plainCtl + "del /eu/a")
-	put(s.T, connect(s.T, sourceMember), "/config/a", "2")
+	harness.Put(s.T, harness.Connect(s.T, sourceMember), "/config/a", "2")
 	link = s.startKeyLink()
 	s.copyValue("2")
 	cluster.Eventually(s.T, time.Minute, time.Second, "the cursor names the key", s.hasOverwriteInCursor)

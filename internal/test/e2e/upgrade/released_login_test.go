@@ -1,4 +1,4 @@
-package e2e
+package upgrade
 
 import (
 	"fmt"
@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
@@ -17,7 +18,7 @@ const (
 	manualURL = "https://127.0.0.1:6379"
 )
 
-func (s *secureSite) manualServer() *process {
+func (s *secureSite) manualServer() *harness.Process {
 	return s.server("--name=m --data-dir=manual/data --listen-client-urls=" + manualURL +
 		" --listen-peer-urls=http://127.0.0.1:6380 --initial-advertise-peer-urls=http://127.0.0.1:6380" +
 		" --cert-file=manual/pki/m/server.crt --key-file=manual/pki/m/server.key --client-cert-auth" +
@@ -25,10 +26,10 @@ func (s *secureSite) manualServer() *process {
 }
 
 // askManual sends a request with a user's certificate. ctl would check its date by the real clock.
-func (s *secureSite) askManual(user, path, token, body string) consoleAnswer {
+func (s *secureSite) askManual(user, path, token, body string) harness.ConsoleAnswer {
 	cfg := cluster.PKI(filepath.Join(s.dir, "manual/pki")).User(user).Config(s.T)
 	cfg.Time = func() time.Time { return samplesIssued.Add(2 * time.Hour) }
-	return askConsole(s.T, cfg, manualURL+path, token, body)
+	return harness.AskConsole(s.T, cfg, manualURL+path, token, body)
 }
 
 func (s *secureSite) recordBoundLogin() {
@@ -45,14 +46,14 @@ func (s *secureSite) recordBoundLogin() {
 		{"user/grant", `{"user": "root", "role": "root"}`},
 		{"enable", "{}"},
 	} {
-		if a := s.askManual("root", "/v3/auth/"+call[0], "", call[1]); a.status != http.StatusOK {
+		if a := s.askManual("root", "/v3/auth/"+call[0], "", call[1]); a.Status != http.StatusOK {
 			s.Fatalf("%s: got %+v", call[0], a)
 		}
 	}
 
 	// The browser has another certificate than the one that obtains the login.
-	code := s.askManual("carl", codesPath, "", "{}").Code
-	login := s.askManual("root", loginPath, "", fmt.Sprintf(`{"code": %q}`, code))
+	code := s.askManual("carl", harness.CodesPath, "", "{}").Code
+	login := s.askManual("root", harness.LoginPath, "", fmt.Sprintf(`{"code": %q}`, code))
 	if login.Token == "" {
 		s.Fatalf("the login: got %+v", login)
 	}
@@ -62,7 +63,7 @@ func (s *secureSite) recordBoundLogin() {
 
 func (s *secureSite) openBoundLogin() {
 	m := s.manualServer()
-	whoami := func() consoleAnswer {
+	whoami := func() harness.ConsoleAnswer {
 		return s.askManual("root", "/v1/inspect/whoami", s.read("manual/login"), "")
 	}
 	if me := whoami(); me.User != "carl" {
@@ -70,7 +71,7 @@ func (s *secureSite) openBoundLogin() {
 	}
 
 	s.run(manualPKI + "revoke carl")
-	if me := whoami(); me.status != http.StatusUnauthorized {
+	if me := whoami(); me.Status != http.StatusUnauthorized {
 		s.Errorf("the saved login outlives its certificate: %+v", me)
 	}
 	s.stop(m)

@@ -1,4 +1,4 @@
-package e2e
+package upgrade
 
 import (
 	"encoding/binary"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // This file records and opens the samples of members that were started with --join. Release 0.6.0
@@ -37,10 +38,10 @@ func pairFlags(machine int, name, dir string) string {
 func (s *secureSite) requireRefusedStart(flags, want string) {
 	s.Helper()
 	p := s.launchServer(flags)
-	if p.Wait(s.T, waitTimeout).Success() {
+	if p.Wait(s.T, harness.WaitTimeout).Success() {
 		s.Errorf("muster server %s has succeeded", flags)
 	}
-	requireText(s.T, p.Log(), want)
+	harness.RequireText(s.T, p.Log(), want)
 }
 
 // recordPair leaves one of two voters, an outdated copy of it, and a refused namesake of the other.
@@ -54,11 +55,11 @@ func (s *secureSite) recordPair() {
 
 	p1 := s.server(pairFlags(1, "p1", "p1"))
 	p2 := s.server(pairFlags(2, "p2", "p2"))
-	eventually(s.T, "p2 is a voter", func() bool {
+	harness.Eventually(s.T, "p2 is a voter", func() bool {
 		return !strings.Contains(s.run("ctl --endpoints=127.0.0.1:7179 member list"), "true")
 	})
 	s.requireRefusedStart(pairFlags(4, "p2", "refused"), "which is running")
-	eventually(s.T, "the lock file holds a time", func() bool { return s.read("pair/p1/lock") != "" })
+	harness.Eventually(s.T, "the lock file holds a time", func() bool { return s.read("pair/p1/lock") != "" })
 	s.stop(p1)
 
 	// A member that listens only on loopback may not wait long enough for p2 to dial.
@@ -75,9 +76,9 @@ func (s *secureSite) openPair() {
 	confirmed := time.Unix(0, int64(binary.BigEndian.Uint64([]byte(s.read("pair/p1/lock")))))
 	isPast := confirmed.Before(time.Now()) // a member ignores a time from its future
 	p1 := s.launchServer(pairFlags(1, "p1", "p1"))
-	p1.Await(s.T, waitTimeout, "current-at")
+	p1.Await(s.T, harness.WaitTimeout, "current-at")
 	logged := regexp.MustCompile(`"current-at":"(.*?)"`).FindStringSubmatch(p1.Log())[1]
-	if got := must[time.Time](s.T)(time.Parse(time.RFC3339, logged)); isPast && !got.Equal(confirmed) {
+	if got := harness.Must[time.Time](s.T)(time.Parse(time.RFC3339, logged)); isPast && !got.Equal(confirmed) {
 		s.Errorf("p1 reports that its data was current at %v, want %v", got, confirmed)
 	}
 
@@ -103,8 +104,8 @@ func (s *secureSite) recordPod() {
 }
 
 func (s *secureSite) awaitPod() {
-	eventually(s.T, "the pod's profile works", func() bool {
-		return s.start("", podCtl+"get greeting").Wait(s.T, waitTimeout).Success()
+	harness.Eventually(s.T, "the pod's profile works", func() bool {
+		return s.start("", podCtl+"get greeting").Wait(s.T, harness.WaitTimeout).Success()
 	})
 }
 
@@ -118,11 +119,11 @@ func (s *secureSite) openPod() {
 	for _, g := range stopped.View.Auth.Grants() {
 		tokens += fmt.Sprintf("uses=%d suspended=%t extended=%t\n", g.Uses, g.Suspended, g.Extended != 0)
 	}
-	requireText(s.T, tokens, "uses=2 suspended=true extended=false", "uses=3 suspended=false extended=true")
+	harness.RequireText(s.T, tokens, "uses=2 suspended=true extended=false", "uses=3 suspended=false extended=true")
 
 	key := s.read("pod/admin/client.key")
 	pod := s.server(podRecovery + s.read("pod/old-cluster"))
-	requireText(s.T, pod.Log(), "ignoring --recover-cluster")
+	harness.RequireText(s.T, pod.Log(), "ignoring --recover-cluster")
 	s.run(podCtl+"get greeting", "hello")
 	s.stop(pod)
 	if s.read("pod/admin/client.key") != key {

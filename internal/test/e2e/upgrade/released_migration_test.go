@@ -1,4 +1,4 @@
-package e2e
+package upgrade
 
 import (
 	"fmt"
@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/internal/process/dnsport"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // This file records and opens the samples of a host that is moving from Consul.
@@ -19,7 +20,7 @@ const movingHostAPI = "127.0.0.1:8505"
 // recordMovingHost leaves a host with a copied service, a service in maintenance, and a DNS port that
 // belongs to another program.
 func (s *secureSite) recordMovingHost() {
-	holder := must[net.PacketConn](s.T)(net.ListenPacket("udp", dnsport.Default))
+	holder := harness.Must[net.PacketConn](s.T)(net.ListenPacket("udp", dnsport.Default))
 	defer holder.Close()
 
 	s.saveToken("token", "--for=agent --services=*")
@@ -30,7 +31,7 @@ func (s *secureSite) recordMovingHost() {
 	s.awaitMovingHost("/v1/agent/services", "paused")
 
 	const pause = "/v1/agent/service/maintenance/paused?enable=true&reason=repair"
-	mustRequest(s.T, readerLogin, "PUT", movingHostAPI+pause, "")
+	harness.MustRequest(s.T, readerLogin, "PUT", movingHostAPI+pause, "")
 	s.write("h5/consul/serf/local.snapshot", "")
 	s.write("h5/consul/services/orders", `{"Service": {"ID": "orders"}}`)
 	s.copyFromConsul(`{"orders": {"ID": "orders", "Service": "orders", "Port": 82}}`, `copied service "orders"`)
@@ -42,7 +43,7 @@ func (s *secureSite) recordMovingHost() {
 func (s *secureSite) openMovingHost() {
 	h5 := s.agent("h5", "--max-stale=800000h")
 	s.awaitMovingHost("/v1/agent/checks", "repair")
-	h5.Await(s.T, waitTimeout, "has used this address")
+	h5.Await(s.T, harness.WaitTimeout, "has used this address")
 
 	if err := os.Remove(filepath.Join(s.dir, "h5/consul/services/orders")); err != nil {
 		s.Fatal(err)
@@ -53,11 +54,11 @@ func (s *secureSite) openMovingHost() {
 
 func (s *secureSite) awaitMovingHost(path, want string) {
 	s.Helper()
-	eventually(s.T, "h5 is ready", func() bool {
-		return s.start("", "agent status --ready --data-dir=h5/agent").Wait(s.T, waitTimeout).Success()
+	harness.Eventually(s.T, "h5 is ready", func() bool {
+		return s.start("", "agent status --ready --data-dir=h5/agent").Wait(s.T, harness.WaitTimeout).Success()
 	})
-	eventually(s.T, path+" has "+want, func() bool {
-		_, got := requestAs(s.T, readerLogin, "GET", movingHostAPI+path, "")
+	harness.Eventually(s.T, path+" has "+want, func() bool {
+		_, got := harness.RequestAs(s.T, readerLogin, "GET", movingHostAPI+path, "")
 		return strings.Contains(got, want)
 	})
 }
@@ -70,8 +71,8 @@ func (s *secureSite) copyFromConsul(services, want string) {
 	routes.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "{}") })
 	routes.HandleFunc("/v1/agent/services", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, services) })
 	consul := &httptest.Server{
-		Listener: must[net.Listener](s.T)(net.Listen("tcp", "127.0.0.1:8500")),
-		Config:   &http.Server{Handler: routes, ReadHeaderTimeout: waitTimeout},
+		Listener: harness.Must[net.Listener](s.T)(net.Listen("tcp", "127.0.0.1:8500")),
+		Config:   &http.Server{Handler: routes, ReadHeaderTimeout: harness.WaitTimeout},
 	}
 	consul.Start()
 	defer consul.Close()

@@ -1,4 +1,4 @@
-package e2e
+package upgrade
 
 import (
 	"encoding/pem"
@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -33,22 +34,23 @@ const (
 )
 
 // podAgent starts an agent with a pod's variables and service account.
-func (s *secureSite) podAgent(name, args string) *process {
+func (s *secureSite) podAgent(name, args string) *harness.Process {
 	const mountAccount = "mount -t tmpfs tmpfs /var/run && mkdir -p /var/run/secrets/kubernetes.io && " +
 		"cp -r ../serviceaccount /var/run/secrets/kubernetes.io"
-	env := append(homeEnv(s.dir), "KUBERNETES_SERVICE_HOST=127.0.0.1", "KUBERNETES_SERVICE_PORT=6443",
+	env := append(harness.HomeEnv(s.dir), "KUBERNETES_SERVICE_HOST=127.0.0.1", "KUBERNETES_SERVICE_PORT=6443",
 		"NODE_NAME=h8", "POD_NAMESPACE=default", "POD_NAME="+name, "POD_IP=10.0.8.2")
 	script := mountAccount + ` && exec "$0" agent --config=agent.yaml --data-dir=agent ` + args
 
-	p := start(s.T, program.NewOutput(), filepath.Join(s.dir, name), env, "unshare", "-m", "sh", "-c", script, muster)
+	p := harness.Start(s.T, program.NewOutput(), filepath.Join(s.dir, name), env, "unshare", "-m",
+		"sh", "-c", script, harness.Muster)
 	s.started = append(s.started, p)
 	return p
 }
 
 // startPodSidecar starts h9, and waits until its readiness probe passes.
-func (s *secureSite) startPodSidecar() *process {
+func (s *secureSite) startPodSidecar() *harness.Process {
 	p := s.podAgent("h9", "--kubernetes-annotations=annotations --expire-with-lease --metrics-listen="+sidecarProbeAddr)
-	eventually(s.T, "the sidecar is ready", func() bool {
+	harness.Eventually(s.T, "the sidecar is ready", func() bool {
 		r, err := http.Get("http://" + sidecarProbeAddr + "/registered")
 		if err != nil {
 			return false
@@ -70,8 +72,8 @@ func (s *secureSite) servePods() *httptest.Server {
 		}
 	}
 	api := &httptest.Server{
-		Listener: must[net.Listener](s.T)(net.Listen("tcp", "127.0.0.1:6443")),
-		Config:   &http.Server{Handler: http.HandlerFunc(list), ReadHeaderTimeout: waitTimeout},
+		Listener: harness.Must[net.Listener](s.T)(net.Listen("tcp", "127.0.0.1:6443")),
+		Config:   &http.Server{Handler: http.HandlerFunc(list), ReadHeaderTimeout: harness.WaitTimeout},
 	}
 	api.StartTLS()
 
@@ -91,9 +93,9 @@ func (s *secureSite) recordPodAgents() {
 	s.write("h9/annotations", "muster.name=\"pay\"\nmuster.port=\"80\"\n")
 
 	h8, h9 := s.podAgent("h8", "--kubernetes"), s.startPodSidecar()
-	awaitAddresses(s.T, "127.0.0.1:8608", "cart.svc.muster.internal", "10.0.8.1")
+	harness.AwaitAddresses(s.T, "127.0.0.1:8608", "cart.svc.muster.internal", "10.0.8.1")
 	s.awaitFile("h8/agent/pod-services.json")
-	eventually(s.T, "h8 has saved that the gate is no longer true", func() bool {
+	harness.Eventually(s.T, "h8 has saved that the gate is no longer true", func() bool {
 		saved := s.read("h8/agent/pod-services.json")
 		return strings.Contains(saved, "PassedGates") && strings.Contains(saved, `"False"`)
 	})
@@ -114,17 +116,17 @@ func (s *secureSite) openPodAgents(release string) {
 		want = "services from the pods of h8: 2"
 		defer s.startApplication("10.0.8.3").Close() // only its gate keeps it out of lookups
 	}
-	eventually(s.T, "h8 has resumed its pods", func() bool {
+	harness.Eventually(s.T, "h8 has resumed its pods", func() bool {
 		status := s.start("", "agent status --data-dir=h8/agent")
-		status.Wait(s.T, waitTimeout)
+		status.Wait(s.T, harness.WaitTimeout)
 		return strings.Contains(status.Log(), want)
 	})
 	if hasAuditors(release) {
-		eventually(s.T, "the gate keeps its pod out", func() bool {
+		harness.Eventually(s.T, "the gate keeps its pod out", func() bool {
 			return strings.Contains(s.run(plainCtl+"service show cart"), "example.org/lb is no longer true")
 		})
 	}
-	awaitAddresses(s.T, "127.0.0.1:8608", "cart.svc.muster.internal", "10.0.8.1")
+	harness.AwaitAddresses(s.T, "127.0.0.1:8608", "cart.svc.muster.internal", "10.0.8.1")
 	h8.Kill()
 	s.stop(m)
 }

@@ -1,4 +1,4 @@
-package e2e
+package upgrade
 
 import (
 	"crypto/tls"
@@ -26,6 +26,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/backupstatus"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/test/compat"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
@@ -92,18 +93,19 @@ type secureSite struct {
 	*testing.T
 	dir     string
 	now     time.Time // by the clock of certificates
-	started []*process
+	started []*harness.Process
 }
 
-func (s *secureSite) start(dir, args string) *process {
+func (s *secureSite) start(dir, args string) *harness.Process {
 	s.Helper()
-	env := append(homeEnv(s.dir), fmt.Sprint(certclock.Variable, "=", time.Until(s.now)))
+	env := append(harness.HomeEnv(s.dir), fmt.Sprint(certclock.Variable, "=", time.Until(s.now)))
 	s.now = s.now.Add(time.Second) // no program may find a certificate from its future
-	p := start(s.T, program.NewOutput(), filepath.Join(s.dir, dir), env, muster, strings.Fields(args)...)
+	p := harness.Start(s.T, program.NewOutput(), filepath.Join(s.dir, dir), env,
+		harness.Muster, strings.Fields(args)...)
 	s.started = append(s.started, p)
 	s.Cleanup(func() {
 		if s.Failed() && strings.Contains(args, "--data-dir") && !p.Ended() {
-			s.Logf("muster %s:\n%s", args, tail(p.Log()))
+			s.Logf("muster %s:\n%s", args, harness.Tail(p.Log()))
 		}
 	})
 	return p
@@ -116,7 +118,7 @@ func (s *secureSite) run(args string, wants ...string) string {
 	if !p.Wait(s.T, time.Minute).Success() {
 		s.Fatalf("muster %s:\n%s", args, p.Log())
 	}
-	requireText(s.T, p.Log(), wants...)
+	harness.RequireText(s.T, p.Log(), wants...)
 	return p.Log()
 }
 
@@ -125,31 +127,31 @@ func (s *secureSite) admin(args string, wants ...string) string {
 	return s.run("ctl --profile=./admin "+args, wants...)
 }
 
-func (s *secureSite) launchServer(args string) *process {
+func (s *secureSite) launchServer(args string) *harness.Process {
 	s.Helper()
 	const command = "server --dns-listen= --bcrypt-cost=4 --auth-token-ttl=2000000000 "
 	return s.start("", command+strings.Join(cluster.FastElections, " ")+" "+args)
 }
 
-func (s *secureSite) server(args string) *process {
+func (s *secureSite) server(args string) *harness.Process {
 	s.Helper()
 	p := s.launchServer(args)
-	p.Await(s.T, waitTimeout, cluster.ReadyLine)
+	p.Await(s.T, harness.WaitTimeout, cluster.ReadyLine)
 	return p
 }
 
-func (s *secureSite) plainServer(dir string) *process {
+func (s *secureSite) plainServer(dir string) *harness.Process {
 	return s.server("--listen-client-urls=http://" + plainMember + " --listen-peer-urls=http://127.0.0.1:3380 --data-dir=" + dir + plainIdentity)
 }
 
-func (s *secureSite) agent(name, args string) *process {
+func (s *secureSite) agent(name, args string) *harness.Process {
 	return s.start(name, "agent --config=agent.yaml --data-dir=agent "+args)
 }
 
-func (s *secureSite) stop(p *process) {
+func (s *secureSite) stop(p *harness.Process) {
 	s.Helper()
 	p.Signal(s.T, syscall.SIGTERM)
-	p.Wait(s.T, waitTimeout)
+	p.Wait(s.T, harness.WaitTimeout)
 }
 
 func (s *secureSite) write(name, content string) {
@@ -163,7 +165,9 @@ func (s *secureSite) write(name, content string) {
 	}
 }
 
-func (s *secureSite) read(name string) string { return string(read(s.T, filepath.Join(s.dir, name))) }
+func (s *secureSite) read(name string) string {
+	return string(harness.Read(s.T, filepath.Join(s.dir, name)))
+}
 
 // replace substitutes text for each match of pattern in a file.
 func (s *secureSite) replace(name, pattern, text string) {
@@ -173,7 +177,9 @@ func (s *secureSite) replace(name, pattern, text string) {
 
 func (s *secureSite) awaitFile(pattern string) {
 	s.Helper()
-	eventually(s.T, pattern+" exists", func() bool { return len(must[[]string](s.T)(filepath.Glob(filepath.Join(s.dir, pattern)))) > 0 })
+	harness.Eventually(s.T, pattern+" exists", func() bool {
+		return len(harness.Must[[]string](s.T)(filepath.Glob(filepath.Join(s.dir, pattern)))) > 0
+	})
 }
 
 func (s *secureSite) saveToken(file, args string) {
@@ -182,7 +188,7 @@ func (s *secureSite) saveToken(file, args string) {
 }
 
 func (s *secureSite) adminTLS() *tls.Config {
-	cfg := profileTLS(s.T, filepath.Join(s.dir, "admin"))
+	cfg := harness.ProfileTLS(s.T, filepath.Join(s.dir, "admin"))
 	cfg.Time = func() time.Time { return samplesIssued.Add(time.Hour) }
 	return cfg
 }
@@ -190,7 +196,7 @@ func (s *secureSite) adminTLS() *tls.Config {
 // publishBesideInbox checks that an entry in a topic's inbox is harmless. A publisher of a release up
 // to 0.9.0 left one if it died while it waited for another to publish for it.
 func (s *secureSite) publishBesideInbox(cl *clientv3.Client, name string) {
-	if n := get(s.T, cl, name+"/inbox/", clientv3.WithPrefix()).Count; n != 1 {
+	if n := harness.Get(s.T, cl, name+"/inbox/", clientv3.WithPrefix()).Count; n != 1 {
 		s.Fatalf("the inbox of %s has %d entries, want 1", name, n)
 	}
 	s.run(plainCtl + "topic publish " + name + " first second")
@@ -223,7 +229,7 @@ func TestRecordReleasedSecureData(t *testing.T) {
 	for _, pattern := range secureSamples {
 		s.awaitFile(pattern)
 	}
-	for _, socket := range must[[]string](t)(filepath.Glob(filepath.Join(s.dir, "*", "agent", "agent.sock"))) {
+	for _, socket := range harness.Must[[]string](t)(filepath.Glob(filepath.Join(s.dir, "*", "agent", "agent.sock"))) {
 		os.Remove(socket)
 	}
 	if err := pack(filepath.Join(compat.Folder(t), compat.Recording(), secureArchive), s.dir); err != nil {
@@ -239,8 +245,8 @@ func (s *secureSite) recordSecureCluster() {
 	id := regexp.MustCompile(`(\w+), started, m2`).FindStringSubmatch(s.admin("member list", "m2"))[1]
 	s.recordNamesake()
 	s.awaitConfirmedTime()
-	eventually(t, "m2 is removed", func() bool {
-		return s.start("", "ctl --profile=./admin member remove "+id).Wait(t, waitTimeout).Success()
+	harness.Eventually(t, "m2 is removed", func() bool {
+		return s.start("", "ctl --profile=./admin member remove "+id).Wait(t, harness.WaitTimeout).Success()
 	})
 	m2.Kill()
 	os.RemoveAll(filepath.Join(s.dir, "m2"))
@@ -254,7 +260,7 @@ func (s *secureSite) recordSecureCluster() {
 	}
 
 	key, recipient := replaytest.NewKey(t)
-	s.write("age.key", string(read(t, key)))
+	s.write("age.key", string(harness.Read(t, key)))
 	s.saveToken("token", "--for=backup")
 	runner := s.start("", "backup run --data-dir=runner --enroll-file=token --name=b1 --to=archive --interval=200ms --recipient="+recipient)
 	s.saveToken("token", "--for=agent --services=* --uses=2")
@@ -266,18 +272,23 @@ func (s *secureSite) recordSecureCluster() {
 	h2 := s.agent("h2", "--enroll-file=../token")
 	s.awaitFile("h1/agent/registry.copy")
 	s.awaitFile("h2/agent/registry.copy.used")
-	mustRequest(t, readerLogin, "PUT", "127.0.0.1:8521/v1/agent/services/h1-web/checks/ttl", `{"status": "passing"}`)
-	mustRequest(t, readerLogin, "PUT", "127.0.0.1:8501/v1/agent/check/register", `{"Name": "disk", "TTL": "800000h", "Status": "passing"}`)
+	harness.MustRequest(t, readerLogin, "PUT",
+		"127.0.0.1:8521/v1/agent/services/h1-web/checks/ttl", `{"status": "passing"}`)
+	harness.MustRequest(t, readerLogin, "PUT", "127.0.0.1:8501/v1/agent/check/register",
+		`{"Name": "disk", "TTL": "800000h", "Status": "passing"}`)
 	// The agents have written their base files, so this service is only in their journals.
-	mustRequest(t, readerLogin, "PUT", "127.0.0.1:8501/v1/agent/service/register", `{"Name": "late", "Port": 81, "Meta": {"team": "shop"}}`)
+	harness.MustRequest(t, readerLogin, "PUT", "127.0.0.1:8501/v1/agent/service/register",
+		`{"Name": "late", "Port": 81, "Meta": {"team": "shop"}}`)
 	var session struct{ ID string }
-	if err := json.Unmarshal([]byte(mustRequest(t, "", "PUT", "127.0.0.1:8502/v1/session/create", `{"Name": "leader", "TTL": "1h"}`)), &session); err != nil {
+	err := json.Unmarshal([]byte(harness.MustRequest(t, "", "PUT", "127.0.0.1:8502/v1/session/create",
+		`{"Name": "leader", "TTL": "1h"}`)), &session)
+	if err != nil {
 		t.Fatal(err)
 	}
-	mustRequest(t, "", "PUT", "127.0.0.1:8502/v1/kv/jobs/leader?acquire="+session.ID, "mine")
+	harness.MustRequest(t, "", "PUT", "127.0.0.1:8502/v1/kv/jobs/leader?acquire="+session.ID, "mine")
 	for _, journal := range []string{"h1/agent/registry.copy.journal", "h2/agent/registry.copy.used.journal"} {
 		s.awaitFile(journal)
-		eventually(t, journal+" has the service", func() bool {
+		harness.Eventually(t, journal+" has the service", func() bool {
 			return strings.Contains(s.read(journal), "h1-late") || strings.Contains(s.read(journal), "/late/")
 		})
 	}
@@ -290,7 +301,8 @@ func (s *secureSite) recordSecureCluster() {
 
 	browser := s.adminTLS()
 	browser.Certificates = nil
-	s.write("login", askConsole(t, browser, "https://"+secureMember+"/v3/auth/authenticate", "", `{"name": "anne", "password": "secret"}`).Token)
+	s.write("login", harness.AskConsole(t, browser, "https://"+secureMember+"/v3/auth/authenticate", "",
+		`{"name": "anne", "password": "secret"}`).Token)
 	s.admin("pki export ca.age --recipient=" + recipient)
 	s.admin("export /app/ -o app.keys")
 	s.admin("snapshot save snapshot.db")
@@ -306,10 +318,10 @@ func (s *secureSite) recordRestoredCluster() {
 	m := s.plainServer("plain")
 	s.run("ctl --endpoints=" + plainMember + " snapshot save plain.db")
 
-	registerAt(t, "", &Member{Member: cluster.Member{Client: plainMember}}, "lost", "10.0.0.9", "1h")
+	registerAt(t, "", &harness.Member{Member: cluster.Member{Client: plainMember}}, "lost", "10.0.0.9", "1h")
 	s.write("h3/agent.yaml", fmt.Sprintf(secureAgentConfig, 3)+"endpoints: ["+plainMember+"]\n")
 	h3 := s.agent("h3", "")
-	awaitAddresses(t, "127.0.0.1:8603", "lost.svc.muster.internal", "10.0.0.9")
+	harness.AwaitAddresses(t, "127.0.0.1:8603", "lost.svc.muster.internal", "10.0.0.9")
 	s.stop(m)
 	for _, dir := range []string{"restored", "running"} {
 		s.run("ctl snapshot restore plain.db --data-dir=" + dir + plainIdentity)
@@ -323,7 +335,7 @@ func (s *secureSite) recordRestoredCluster() {
 	if err := errors.Join(os.Mkdir(filepath.Join(s.dir, "joining"), 0o700), os.Symlink("missing", filepath.Join(s.dir, "joining", "log"))); err != nil {
 		t.Fatal(err)
 	}
-	s.start("", "server --dns-listen= "+joiningFlags).Wait(t, waitTimeout)
+	s.start("", "server --dns-listen= "+joiningFlags).Wait(t, harness.WaitTimeout)
 	s.stop(m)
 	s.recordUnfinishedRecovery("running")
 	for _, name := range []string{"plain", "plain.db", "token", "joining/log"} {
@@ -336,7 +348,7 @@ func TestFilesOfEarlierSecureClustersOpen(t *testing.T) {
 	if !isolated(t) {
 		return
 	}
-	archives := must[[]string](t)(filepath.Glob(filepath.Join(compat.Folder(t), "*", secureArchive)))
+	archives := harness.Must[[]string](t)(filepath.Glob(filepath.Join(compat.Folder(t), "*", secureArchive)))
 	if len(archives) == 0 {
 		t.Fatal("no release has a " + secureArchive)
 	}
@@ -402,8 +414,8 @@ func (s *secureSite) openSecureCluster(release string) {
 	s.agent("h1", "")
 	s.agent("h2", "")
 	for _, server := range []string{"127.0.0.1:8601", "127.0.0.1:8602"} {
-		awaitAddresses(t, server, "web.svc.muster.internal", "10.0.0.1")
-		awaitAddresses(t, server, "late.svc.muster.internal", "10.0.0.1")
+		harness.AwaitAddresses(t, server, "web.svc.muster.internal", "10.0.0.1")
+		harness.AwaitAddresses(t, server, "late.svc.muster.internal", "10.0.0.1")
 	}
 
 	s.server("--data-dir=m1 --history-retention=800000h")
@@ -421,10 +433,13 @@ func (s *secureSite) openSecureCluster(release string) {
 	s.admin("get /copy/a", "/copy/a\n1\n")
 	browser := s.adminTLS()
 	browser.Certificates = nil
-	if me := askConsole(t, browser, "https://"+secureMember+"/v1/inspect/whoami", s.read("login"), ""); me.User != "anne" {
+	me := harness.AskConsole(t, browser, "https://"+secureMember+"/v1/inspect/whoami", s.read("login"), "")
+	if me.User != "anne" {
 		t.Errorf("the saved login: got %+v", me)
 	}
-	if h := dialWithCert(t, &Member{Member: cluster.Member{Client: secureMember}}, s.adminTLS()).hostRecord(t, "h1"); !slices.Contains(h.Services, "web") {
+	h := harness.DialWithCert(t, &harness.Member{Member: cluster.Member{Client: secureMember}},
+		s.adminTLS()).HostRecord(t, "h1")
+	if !slices.Contains(h.Services, "web") {
 		t.Errorf("the record %s: got %+v", hostrecord.HostKey("h1"), h)
 	}
 	status := s.admin("get --prefix --print-value-only " + backupstatus.RecordPrefix)
@@ -437,29 +452,31 @@ func (s *secureSite) openSecureCluster(release string) {
 		"127.0.0.1:8502/v1/session/list":                `"leader"`,
 		"127.0.0.1:8502/v1/kv/jobs/leader":              `"Session"`,
 	} {
-		eventually(t, url+" has "+want, func() bool {
-			_, got := requestAs(t, readerLogin, "GET", url, "")
+		harness.Eventually(t, url+" has "+want, func() bool {
+			_, got := harness.RequestAs(t, readerLogin, "GET", url, "")
 			return strings.Contains(got, want)
 		})
 	}
 	for _, name := range []string{"h1", "h2"} {
-		eventually(t, name+" is ready", func() bool {
-			return s.start("", "agent status --ready --data-dir "+name+"/agent").Wait(t, waitTimeout).Success()
+		harness.Eventually(t, name+" is ready", func() bool {
+			return s.start("", "agent status --ready --data-dir "+name+"/agent").Wait(t, harness.WaitTimeout).Success()
 		})
 	}
 	s.requireTicketAccepted()
 
 	revision := regexp.MustCompile(`"Revision" : (\d+)`).FindStringSubmatch(s.admin("put /app/b 2 -w fields", "Revision"))[1]
 	recipient := regexp.MustCompile(`(?m)^AGE-SECRET-KEY\S+`).FindString(s.read("age.key"))
-	s.start("", "backup run --data-dir=runner --name=b1 --to=archive --interval=200ms --recipient="+must[*age.X25519Identity](t)(age.ParseX25519Identity(recipient)).Recipient().String())
-	eventually(t, "the runner continues its archive", func() bool {
-		return s.start("", "backup restore --from=archive --identity=age.key --snapshot=continued.db --at="+revision).Wait(t, waitTimeout).Success()
+	s.start("", "backup run --data-dir=runner --name=b1 --to=archive --interval=200ms --recipient="+
+		harness.Must[*age.X25519Identity](t)(age.ParseX25519Identity(recipient)).Recipient().String())
+	harness.Eventually(t, "the runner continues its archive", func() bool {
+		return s.start("", "backup restore --from=archive --identity=age.key --snapshot=continued.db --at="+
+			revision).Wait(t, harness.WaitTimeout).Success()
 	})
 }
 
 // requireTicketAccepted checks that h2 logs in as its default user with the saved ticket.
 func (s *secureSite) requireTicketAccepted() {
-	mustRequest(s.T, "", "GET", "127.0.0.1:8502/v1/kv/jobs/leader", "")
+	harness.MustRequest(s.T, "", "GET", "127.0.0.1:8502/v1/kv/jobs/leader", "")
 
 	client := http.Client{Transport: &http.Transport{TLSClientConfig: s.adminTLS(), DisableKeepAlives: true}}
 	r, err := client.Get("https://" + secureMember + "/metrics")
@@ -469,7 +486,7 @@ func (s *secureSite) requireTicketAccepted() {
 	defer r.Body.Close()
 
 	accepted := regexp.MustCompile(`\nmuster_server_login_tickets_accepted_total [1-9]`)
-	if !accepted.Match(must[[]byte](s.T)(io.ReadAll(r.Body))) {
+	if !accepted.Match(harness.Must[[]byte](s.T)(io.ReadAll(r.Body))) {
 		s.Error("the member has accepted no login ticket")
 	}
 }
@@ -479,16 +496,16 @@ func (s *secureSite) openRestoredCluster(release string) {
 	// Retained instances expire by the real clock, so their time is moved to the present.
 	s.replace("h3/agent/registry.copy.retained", `"since":"[^"]+"`, `"since":"`+time.Now().Format(time.RFC3339)+`"`)
 	s.agent("h3", "")
-	awaitAddresses(t, "127.0.0.1:8603", "lost.svc.muster.internal", "10.0.0.9")
+	harness.AwaitAddresses(t, "127.0.0.1:8603", "lost.svc.muster.internal", "10.0.0.9")
 
 	m := s.plainServer("running")
-	awaitAddresses(t, "127.0.0.1:8603", "unknown.svc.muster.internal")
+	harness.AwaitAddresses(t, "127.0.0.1:8603", "unknown.svc.muster.internal")
 	// The member admits only the host that has the name in its file of claims.
 	s.stop(s.server(joiningFlags))
 	s.stop(m)
 
 	s.plainServer("restored")
-	cl := connect(t, plainMember)
+	cl := harness.Connect(t, plainMember)
 	if hasInbox(release) {
 		s.publishBesideInbox(cl, "news")
 	}

@@ -1,4 +1,4 @@
-package e2e
+package upgrade
 
 import (
 	"fmt"
@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/recipes/config"
 	"github.com/musterhq/muster/sdk"
@@ -37,45 +38,45 @@ func (s *secureSite) openSettingsFile() { s.admin("apply settings.yaml --check")
 // recordRollout leaves a member that stopped during a rollout, and during a service's outage.
 func (s *secureSite) recordRollout() {
 	m := s.plainServer("rollout")
-	cl := connect(s.T, plainMember)
+	cl := harness.Connect(s.T, plainMember)
 	sidecar := s.recordDrainedSidecar(cl)
 
 	// The leader's first search dates an outage by the journal, which ignores the samples' clock. That
 	// search is over, because the drain has been recorded.
 	s.run(plainCtl + "service set absent --min-healthy=1")
 	cluster.Eventually(s.T, 2*time.Minute, time.Second, "the outage is recorded", func() bool {
-		return get(s.T, cl, hostrecord.VanishedKey("default", "absent")).Count > 0
+		return harness.Get(s.T, cl, hostrecord.VanishedKey("default", "absent")).Count > 0
 	})
 
-	put(s.T, cl, sampleSetting, "1")
-	client := must[*sdk.Client](s.T)(sdk.Open(s.Context(), sdk.Config{Endpoints: []string{plainMember}}))
+	harness.Put(s.T, cl, sampleSetting, "1")
+	client := harness.Must[*sdk.Client](s.T)(sdk.Open(s.Context(), sdk.Config{Endpoints: []string{plainMember}}))
 	defer client.Close()
 	reader, err := config.Open(s.Context(), config.Config[int]{Client: client, Key: sampleSetting})
 	if err != nil {
 		s.Fatal(err)
 	}
 	defer reader.Close()
-	eventually(s.T, "the reader has joined", func() bool { return s.readReport(cl, 0).Using != 0 })
+	harness.Eventually(s.T, "the reader has joined", func() bool { return s.readReport(cl, 0).Using != 0 })
 	stored := s.readReport(cl, 0).Using
 
 	s.write("rate.json", "2")
 	publisher := s.start("", plainCtl+"config publish "+sampleSetting+" rate.json --pause=10m "+
 		"--service=shop --allow-exits --no-diff")
-	eventually(s.T, "the reader uses the offer", func() bool { return s.readReport(cl, 0).Using != stored })
+	harness.Eventually(s.T, "the reader uses the offer", func() bool { return s.readReport(cl, 0).Using != stored })
 	publisher.Kill()
-	s.write("rollout.revision", fmt.Sprint(get(s.T, cl, sampleSetting).Header.Revision))
+	s.write("rollout.revision", fmt.Sprint(harness.Get(s.T, cl, sampleSetting).Header.Revision))
 	s.stop(sidecar)
 	s.stop(m)
 }
 
 // recordDrainedSidecar starts a sidecar, and drains another instance while their service has its
 // minimum.
-func (s *secureSite) recordDrainedSidecar(cl *clientv3.Client) *process {
+func (s *secureSite) recordDrainedSidecar(cl *clientv3.Client) *harness.Process {
 	sidecar := s.start("", "registrar run --endpoints="+plainMember+" --data-dir=sidecar --name=shop --id=b "+
 		"--addr=127.0.0.1 --port=8080 --check=tcp:"+plainMember+" -- sleep 600")
-	registerAt(s.T, "", &Member{Member: cluster.Member{Client: plainMember}}, "shop", "10.0.0.9", "1h")
-	eventually(s.T, "the sidecar is healthy", func() bool {
-		kvs := get(s.T, cl, sidecarKey).Kvs
+	registerAt(s.T, "", &harness.Member{Member: cluster.Member{Client: plainMember}}, "shop", "10.0.0.9", "1h")
+	harness.Eventually(s.T, "the sidecar is healthy", func() bool {
+		kvs := harness.Get(s.T, cl, sidecarKey).Kvs
 		if len(kvs) == 0 {
 			return false
 		}
@@ -85,18 +86,18 @@ func (s *secureSite) recordDrainedSidecar(cl *clientv3.Client) *process {
 
 	s.run(plainCtl + "service set shop --min-healthy=2")
 	s.run(plainCtl + "service drain shop/a")
-	eventually(s.T, "the drain is recorded", func() bool { return get(s.T, cl, drainKey).Count > 0 })
+	harness.Eventually(s.T, "the drain is recorded", func() bool { return harness.Get(s.T, cl, drainKey).Count > 0 })
 	return sidecar
 }
 
 func (s *secureSite) openDrainedSidecar(release string, cl *clientv3.Client, rev int64) {
-	kv := get(s.T, cl, drainKey, clientv3.WithRev(rev)).Kvs[0]
+	kv := harness.Get(s.T, cl, drainKey, clientv3.WithRev(rev)).Kvs[0]
 	d, err := hostrecord.Decode[hostrecord.Drain](kv.Value)
 	if err != nil || d.Healthy != 2 || d.Created == 0 || (len(d.Instances) == 1) != hasSuccessors(release) {
 		s.Errorf("the record of the drain: got %+v, %v", d, err)
 	}
 
-	kv = get(s.T, cl, sidecarKey, clientv3.WithRev(rev)).Kvs[0]
+	kv = harness.Get(s.T, cl, sidecarKey, clientv3.WithRev(rev)).Kvs[0]
 	in, err := registry.DecodeInstance(registry.Ref{NS: "default", Svc: "shop", ID: "b"}, kv.Value)
 	if err != nil || in.DNSTTLHint != 1 {
 		s.Errorf("the sidecar's instance: got %+v, %v", in, err)
@@ -105,7 +106,8 @@ func (s *secureSite) openDrainedSidecar(release string, cl *clientv3.Client, rev
 
 // readReport returns the report of the setting's reader at a revision, or the zero Report.
 func (s *secureSite) readReport(cl *clientv3.Client, rev int64) (report configrecord.Report) {
-	reports := get(s.T, cl, configrecord.ReportPrefix(sampleSetting), clientv3.WithPrefix(), clientv3.WithRev(rev))
+	reports := harness.Get(s.T, cl, configrecord.ReportPrefix(sampleSetting),
+		clientv3.WithPrefix(), clientv3.WithRev(rev))
 	if reports.Count > 0 {
 		report, _ = configrecord.ParseReport(reports.Kvs[0].Value)
 	}
@@ -114,12 +116,12 @@ func (s *secureSite) readReport(cl *clientv3.Client, rev int64) (report configre
 
 func (s *secureSite) openRollout(release string) {
 	m := s.plainServer("rollout")
-	cl := connect(s.T, plainMember)
+	cl := harness.Connect(s.T, plainMember)
 	// The records expire, so they are read at the recorded revision.
-	rev := int64(must[int](s.T)(strconv.Atoi(s.read("rollout.revision"))))
+	rev := int64(harness.Must[int](s.T)(strconv.Atoi(s.read("rollout.revision"))))
 
-	stored := get(s.T, cl, sampleSetting)
-	kv := get(s.T, cl, configrecord.OfferKey(sampleSetting), clientv3.WithRev(rev)).Kvs[0]
+	stored := harness.Get(s.T, cl, sampleSetting)
+	kv := harness.Get(s.T, cl, configrecord.OfferKey(sampleSetting), clientv3.WithRev(rev)).Kvs[0]
 	offer := configrecord.ParseOffer(kv.Value, kv.CreateRevision, kv.ModRevision)
 	if !offer.ValidFor(stored.Header.ClusterId, stored.Kvs[0].ModRevision) || string(offer.Value) != "2" {
 		s.Errorf("the offer: got %+v", offer)
@@ -136,7 +138,7 @@ func (s *secureSite) openRollout(release string) {
 		s.openDrainedSidecar(release, cl, rev)
 	}
 
-	kv = get(s.T, cl, hostrecord.VanishedKey("default", "absent"), clientv3.WithRev(rev)).Kvs[0]
+	kv = harness.Get(s.T, cl, hostrecord.VanishedKey("default", "absent"), clientv3.WithRev(rev)).Kvs[0]
 	if v, err := hostrecord.Decode[hostrecord.Vanished](kv.Value); err != nil || !v.Outage {
 		s.Errorf("the record of the outage: got %+v, %v", v, err)
 	}

@@ -1,4 +1,4 @@
-package e2e
+package upgrade
 
 import (
 	"fmt"
@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/suspicion"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
@@ -38,9 +39,11 @@ const (
 // while its check was failing.
 func (s *secureSite) recordSilentHosts() {
 	m := s.plainServer(silentMember)
-	cl := connect(s.T, plainMember)
+	cl := harness.Connect(s.T, plainMember)
 	awaitKeys := func(prefix string) {
-		eventually(s.T, prefix+" exists", func() bool { return get(s.T, cl, prefix, clientv3.WithPrefix()).Count > 0 })
+		harness.Eventually(s.T, prefix+" exists", func() bool {
+			return harness.Get(s.T, cl, prefix, clientv3.WithPrefix()).Count > 0
+		})
 	}
 	s.write("h6/agent.yaml", frozenConfig)
 	s.write("h7/agent.yaml", failingConfig)
@@ -55,7 +58,7 @@ func (s *secureSite) recordSilentHosts() {
 	h6.Kill()
 	s.recordReplacement(cl)
 
-	eventually(s.T, "the check has failed repeatedly", func() bool { return s.savedFailures() >= 5 })
+	harness.Eventually(s.T, "the check has failed repeatedly", func() bool { return s.savedFailures() >= 5 })
 	h7.Kill()
 	awaitKeys(keyspace.Suspects)
 	s.stop(m)
@@ -63,7 +66,7 @@ func (s *secureSite) recordSilentHosts() {
 
 // recordReplacement lets another primary take some lookups from the kept instance of db.
 func (s *secureSite) recordReplacement(cl *clientv3.Client) {
-	mustRequest(s.T, "", "PUT", plainMember+"/v1/services/db/instances/new",
+	harness.MustRequest(s.T, "", "PUT", plainMember+"/v1/services/db/instances/new",
 		`{"endpoints": [{"name": "http", "addr": "10.0.0.9", "port": 80}], "tags": ["primary", "b"], "ttl": "1h"}`)
 	cluster.Eventually(s.T, 2*time.Minute, time.Second, "the replacement is recorded", func() bool {
 		return s.hasReplacement(cl)
@@ -73,9 +76,9 @@ func (s *secureSite) recordReplacement(cl *clientv3.Client) {
 // hasReplacement reports whether the records of h6 and its kept instance show that db has recovered.
 func (s *secureSite) hasReplacement(cl *clientv3.Client) bool {
 	ref := registry.Ref{NS: "default", Svc: "db", ID: "h6-db"}
-	record := must[*kept.Record](s.T)(kept.Decode(ref, get(s.T, cl, kept.Key(ref)).Kvs[0].Value))
-	stored := get(s.T, cl, hostrecord.HostKey("h6")).Kvs[0]
-	host := must[hostrecord.Host](s.T)(hostrecord.Decode[hostrecord.Host](stored.Value))
+	record := harness.Must[*kept.Record](s.T)(kept.Decode(ref, harness.Get(s.T, cl, kept.Key(ref)).Kvs[0].Value))
+	stored := harness.Get(s.T, cl, hostrecord.HostKey("h6")).Kvs[0]
+	host := harness.Must[hostrecord.Host](s.T)(hostrecord.Decode[hostrecord.Host](stored.Value))
 	return len(record.Replacements) == 1 && record.Replacements[0].ID == "new" && slices.Contains(host.Recovered, "db")
 }
 
@@ -85,7 +88,7 @@ func (s *secureSite) savedFailures() int {
 	if match == nil {
 		return 0
 	}
-	return must[int](s.T)(strconv.Atoi(match[1]))
+	return harness.Must[int](s.T)(strconv.Atoi(match[1]))
 }
 
 // startApplication adds an address to the network namespace, and listens on its port 8080.
@@ -94,7 +97,7 @@ func (s *secureSite) startApplication(addr string) net.Listener {
 	if err != nil {
 		s.Fatalf("%v: %s", err, out)
 	}
-	return must[net.Listener](s.T)(net.Listen("tcp", addr+":8080"))
+	return harness.Must[net.Listener](s.T)(net.Listen("tcp", addr+":8080"))
 }
 
 func (s *secureSite) openSilentHosts(release string) {
@@ -103,8 +106,8 @@ func (s *secureSite) openSilentHosts(release string) {
 	// A cluster on loopback would not probe the application.
 	m := s.plainServer(silentMember + " --dns-listen=127.0.0.1:8606 --allow-insecure " +
 		"--listen-client-urls=http://0.0.0.0:3379 --advertise-client-urls=http://" + frozenAddr + ":3379")
-	awaitAddresses(s.T, "127.0.0.1:8606", "last.svc.muster.internal", frozenAddr) // the kept instance
-	cl := connect(s.T, plainMember)
+	harness.AwaitAddresses(s.T, "127.0.0.1:8606", "last.svc.muster.internal", frozenAddr) // the kept instance
+	cl := harness.Connect(s.T, plainMember)
 	s.checkSilenceRecords(cl)
 	if hasAuditors(release) && !s.hasReplacement(cl) {
 		s.Error("the records of h6 have lost the replacement of db")
@@ -112,7 +115,7 @@ func (s *secureSite) openSilentHosts(release string) {
 
 	before := s.savedFailures()
 	h7 := s.agent("h7", "")
-	eventually(s.T, "the check has run", func() bool { return s.savedFailures() != before })
+	harness.Eventually(s.T, "the check has run", func() bool { return s.savedFailures() != before })
 	if after := s.savedFailures(); after < before {
 		s.Errorf("the check has counted %d failures, want more than the saved %d", after, before)
 	}
@@ -122,11 +125,11 @@ func (s *secureSite) openSilentHosts(release string) {
 
 // checkSilenceRecords decodes what the member wrote about h6 and h7.
 func (s *secureSite) checkSilenceRecords(cl *clientv3.Client) {
-	host, err := hostrecord.Decode[hostrecord.Host](get(s.T, cl, hostrecord.HostKey("h6")).Kvs[0].Value)
+	host, err := hostrecord.Decode[hostrecord.Host](harness.Get(s.T, cl, hostrecord.HostKey("h6")).Kvs[0].Value)
 	if err != nil || host.Lost.IsZero() || host.History == "" || !host.EarlyDetection {
 		s.Errorf("the record of the lost host: got %+v, %v", host, err)
 	}
-	stored := get(s.T, cl, hostrecord.VanishedKey("default", "last"))
+	stored := harness.Get(s.T, cl, hostrecord.VanishedKey("default", "last"))
 	if v, err := hostrecord.Decode[hostrecord.Vanished](stored.Kvs[0].Value); err != nil || v.Node != "h6" {
 		s.Errorf("the record of the vanished service: got %+v, %v", v, err)
 	}
@@ -134,10 +137,10 @@ func (s *secureSite) checkSilenceRecords(cl *clientv3.Client) {
 	// The mark of h6 has ended with its lease, so only earlier revisions have it.
 	var marks string
 	for rev := stored.Header.Revision; rev > 0; rev-- {
-		for _, kv := range get(s.T, cl, keyspace.Suspects, clientv3.WithPrefix(), clientv3.WithRev(rev)).Kvs {
+		for _, kv := range harness.Get(s.T, cl, keyspace.Suspects, clientv3.WithPrefix(), clientv3.WithRev(rev)).Kvs {
 			m := suspicion.Decode(kv.Value)
 			marks += fmt.Sprintf("early=%t overdue=%t heard=%t\n", m.Early, m.Overdue, !m.Heard.IsZero())
 		}
 	}
-	requireText(s.T, marks, "early=true overdue=true heard=true", "early=true overdue=false heard=true")
+	harness.RequireText(s.T, marks, "early=true overdue=true heard=true", "early=true overdue=false heard=true")
 }

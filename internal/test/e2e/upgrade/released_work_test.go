@@ -1,4 +1,4 @@
-package e2e
+package upgrade
 
 import (
 	"slices"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // This file records and opens the samples of a job that has outlasted --min-hold, an item that has
@@ -22,12 +23,13 @@ const (
 
 func (s *secureSite) recordWork() {
 	m := s.plainServer("work")
-	cl := connect(s.T, plainMember)
+	cl := harness.Connect(s.T, plainMember)
 	awaitText := func(prefix, text string) {
-		eventually(s.T, prefix+" has "+text, func() bool {
-			return slices.ContainsFunc(get(s.T, cl, prefix, clientv3.WithPrefix()).Kvs, func(kv *mvccpb.KeyValue) bool {
-				return strings.Contains(string(kv.Key)+string(kv.Value), text)
-			})
+		harness.Eventually(s.T, prefix+" has "+text, func() bool {
+			return slices.ContainsFunc(harness.Get(s.T, cl, prefix, clientv3.WithPrefix()).Kvs,
+				func(kv *mvccpb.KeyValue) bool {
+					return strings.Contains(string(kv.Key)+string(kv.Value), text)
+				})
 		})
 	}
 
@@ -43,7 +45,7 @@ func (s *secureSite) recordWork() {
 	s.run(plainCtl + "queue put jobs poison")
 	for range 2 {
 		worker := s.start("", plainCtl+"queue take jobs --ttl=2 -- sh hang.sh")
-		worker.Await(s.T, waitTimeout, "started")
+		worker.Await(s.T, harness.WaitTimeout, "started")
 		worker.Kill()
 	}
 	// Only a consumer returns the items of lost sessions.
@@ -56,15 +58,15 @@ func (s *secureSite) recordWork() {
 
 func (s *secureSite) openWork() {
 	m := s.plainServer("work")
-	cl := connect(s.T, plainMember)
+	cl := harness.Connect(s.T, plainMember)
 
 	ref := registry.Ref{NS: "default", Svc: "slow", ID: "h10-slow"}
-	health, err := registry.DecodeHealth(ref, get(s.T, cl, slowHealthKey).Kvs[0].Value)
+	health, err := registry.DecodeHealth(ref, harness.Get(s.T, cl, slowHealthKey).Kvs[0].Value)
 	if err != nil || health.FailSeconds["tcp"] < 180 {
 		s.Errorf("the health of the slow check: got %+v, %v", health, err)
 	}
 
-	if n := get(s.T, cl, "nightly/", clientv3.WithPrefix()).Count; n != 2 {
+	if n := harness.Get(s.T, cl, "nightly/", clientv3.WithPrefix()).Count; n != 2 {
 		s.Errorf("the lock has %d keys, want those of its holder and the marker", n)
 	}
 	s.run(plainCtl+"explain lock nightly", "Waiting: 0.")

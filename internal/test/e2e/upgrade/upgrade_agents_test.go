@@ -1,4 +1,4 @@
-package e2e
+package upgrade
 
 import (
 	"fmt"
@@ -7,12 +7,14 @@ import (
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 )
 
 // upgradeAgent is an agent that runs while the members are upgraded or rolled back. It registers
 // one instance of the service "api", with a TTL check.
 type upgradeAgent struct {
-	*agentHost
+	*harness.AgentHost
 	node, addr, binary string
 }
 
@@ -26,10 +28,10 @@ templates: [{dest: out, contents: '{{range service "api"}}{{.Address}} {{end}}{{
 // startAgents starts an agent of the current version, and one of the earlier release.
 func (u *upgrade) startAgents(t *testing.T) {
 	t.Helper()
-	for i, binary := range []string{muster, u.old} {
+	for i, binary := range []string{harness.Muster, u.old} {
 		a := &upgradeAgent{node: fmt.Sprint("agent", i+1), addr: fmt.Sprint("10.0.1.", i+1), binary: binary}
-		a.agentHost = newAgentHost(t, t.TempDir(), fmt.Sprintf(upgradeAgentConfig, a.node, a.addr))
-		a.start(t, binary, u.Endpoints()...)
+		a.AgentHost = harness.NewAgentHost(t, t.TempDir(), fmt.Sprintf(upgradeAgentConfig, a.node, a.addr))
+		a.Start(t, binary, u.Endpoints()...)
 		a.report(t, "passing")
 		u.agents = append(u.agents, a)
 	}
@@ -38,7 +40,8 @@ func (u *upgrade) startAgents(t *testing.T) {
 
 func (a *upgradeAgent) report(t *testing.T, status string) {
 	t.Helper()
-	mustRequest(t, "", "PUT", a.http+"/v1/agent/services/"+a.node+"-api/checks/ttl", fmt.Sprintf(`{"status": %q}`, status))
+	harness.MustRequest(t, "", "PUT", a.HTTP+"/v1/agent/services/"+a.node+"-api/checks/ttl",
+		fmt.Sprintf(`{"status": %q}`, status))
 }
 
 // checkAgents makes each agent's instance fail and then pass again, and checks that all agents
@@ -56,22 +59,26 @@ func (u *upgrade) checkAgents(t *testing.T) {
 	for _, failing := range u.agents {
 		failing.report(t, "critical")
 		for _, a := range u.agents {
-			awaitAddresses(t, a.dns, "api.svc.muster.internal", addrs(failing)...)
+			harness.AwaitAddresses(t, a.DNS, "api.svc.muster.internal", addrs(failing)...)
 		}
 		failing.report(t, "passing")
 	}
-	awaitAddresses(t, u.dns, "api.svc.muster.internal", addrs(nil)...)
+	harness.AwaitAddresses(t, u.dns, "api.svc.muster.internal", addrs(nil)...)
 	u.round++
 	round := fmt.Sprint(u.round)
-	eventually(t, "the round is written", func() bool { return second(u.cl.Put(within(t, waitTimeout), "config/round", round)) == nil })
+	harness.Eventually(t, "the round is written", func() bool {
+		return harness.ErrorOf(u.cl.Put(harness.Within(t, harness.WaitTimeout), "config/round", round)) == nil
+	})
 	for _, a := range u.agents {
-		awaitAddresses(t, a.dns, "api.svc.muster.internal", addrs(nil)...)
+		harness.AwaitAddresses(t, a.DNS, "api.svc.muster.internal", addrs(nil)...)
 		want := strings.Join(append(addrs(nil), round), " ")
-		eventually(t, a.node+" renders "+want, func() bool { return a.rendered() == want })
-		eventually(t, a.node+" has the key in its copy", func() bool {
-			return runProgram(t, nil, "", a.binary, "ctl", "--endpoints", a.etcd, "get", "config/round", "--consistency=s", "--print-value-only").stdout == round+"\n"
+		harness.Eventually(t, a.node+" renders "+want, func() bool { return a.Rendered() == want })
+		harness.Eventually(t, a.node+" has the key in its copy", func() bool {
+			return harness.RunProgram(t, nil, "", a.binary, "ctl", "--endpoints", a.Etcd, "get", "config/round",
+				"--consistency=s", "--print-value-only").Stdout == round+"\n"
 		})
-		if status, got := requestAs(t, "", "GET", a.consul+"/v1/health/service/api?passing", ""); status != http.StatusOK || !strings.Contains(got, a.addr) {
+		status, got := harness.RequestAs(t, "", "GET", a.Consul+"/v1/health/service/api?passing", "")
+		if status != http.StatusOK || !strings.Contains(got, a.addr) {
 			t.Errorf("%s, Consul's API: %d %s", a.node, status, got)
 		}
 	}
@@ -81,7 +88,7 @@ func (u *upgrade) checkAgents(t *testing.T) {
 func (u *upgrade) agentLeases(t *testing.T) string {
 	t.Helper()
 	var leases []string
-	for _, kv := range get(t, u.cl, "/muster/v1/inst/default/api/", clientv3.WithPrefix()).Kvs {
+	for _, kv := range harness.Get(t, u.cl, "/muster/v1/inst/default/api/", clientv3.WithPrefix()).Kvs {
 		leases = append(leases, fmt.Sprintf("%s=%x", kv.Key, kv.Lease))
 	}
 	return strings.Join(leases, " ")
@@ -92,9 +99,9 @@ func (u *upgrade) agentLeases(t *testing.T) string {
 func (u *upgrade) upgradeAgents(t *testing.T) {
 	t.Helper()
 	for _, a := range u.agents[1:] {
-		for _, a.binary = range []string{muster, u.old} {
-			a.stop(t)
-			a.start(t, a.binary, u.Endpoints()...)
+		for _, a.binary = range []string{harness.Muster, u.old} {
+			a.Stop(t)
+			a.Start(t, a.binary, u.Endpoints()...)
 			u.checkAgents(t)
 		}
 	}

@@ -1,4 +1,4 @@
-package e2e
+package upgrade
 
 import (
 	"encoding/json"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
@@ -32,25 +33,27 @@ var releasedQueries = []string{
 // checkReleasedLookups records what the programs of a release resolve on two linked clusters of that
 // release. They must resolve the same after each part of the site has been upgraded.
 func checkReleasedLookups(t *testing.T, old string) {
-	us, eu := newMember(t, "us", "--allow-insecure"), newMember(t, "eu", "--allow-insecure")
-	members, writers := []*Member{us, eu}, map[*Member]*agentHost{}
+	us, eu := harness.NewMember(t, "us", "--allow-insecure"), harness.NewMember(t, "eu", "--allow-insecure")
+	members, writers := []*harness.Member{us, eu}, map[*harness.Member]*harness.AgentHost{}
 	// register starts a member's agent, and defines a service in Consul's terms.
-	register := func(m *Member, binary string) {
-		writers[m].start(t, binary, m.Client)
-		mustRequest(t, "", "PUT", writers[m].consul+"/v1/agent/service/register", `{"Name": "legacy", "ID": "legacy:1", "Port": 82, "Tags": ["primary"],
+	register := func(m *harness.Member, binary string) {
+		writers[m].Start(t, binary, m.Client)
+		harness.MustRequest(t, "", "PUT", writers[m].Consul+"/v1/agent/service/register",
+			`{"Name": "legacy", "ID": "legacy:1", "Port": 82, "Tags": ["primary"],
 			"Meta": {"a": "b"}, "Weights": {"Passing": 7, "Warning": 1}, "Check": {"CheckID": "beat", "TTL": "1h", "Status": "passing"}}`)
 	}
 	for i, m := range members {
 		m.Program = old
 		m.Start(t)
-		mustCtl(t, m.Client, "dc", "name", m.Name)
-		writers[m] = newAgentHost(t, t.TempDir(), fmt.Sprintf(lookupWriterConfig, m.Name+"1", fmt.Sprint("10.0.2.", i+1)))
+		harness.MustCtl(t, m.Client, "dc", "name", m.Name)
+		writers[m] = harness.NewAgentHost(t, t.TempDir(),
+			fmt.Sprintf(lookupWriterConfig, m.Name+"1", fmt.Sprint("10.0.2.", i+1)))
 		register(m, old)
 	}
-	mustCtl(t, us.Client, "dns", "set", "printer.muster.internal", "A", "10.0.0.9")
-	startLink := func(binary string) *process {
+	harness.MustCtl(t, us.Client, "dns", "set", "printer.muster.internal", "A", "10.0.0.9")
+	startLink := func(binary string) *harness.Process {
 		env := []string{"MUSTER_LINK_DATA_DIR=" + t.TempDir()}
-		return start(t, program.NewOutput(), "", env, binary,
+		return harness.Start(t, program.NewOutput(), "", env, binary,
 			"link", "eu", "--endpoints", us.Client, "--from", eu.Client)
 	}
 	link := startLink(old)
@@ -61,46 +64,48 @@ func checkReleasedLookups(t *testing.T, old string) {
 		// A new service shows that the link works, and that it has passed on all earlier changes.
 		round++
 		registerAt(t, "", eu, fmt.Sprint("round", round), "10.0.3.1", "1h")
-		awaitAddresses(t, us.DNS, fmt.Sprintf("round%d.svc.eu.dc.muster.internal", round), "10.0.3.1")
+		harness.AwaitAddresses(t, us.DNS, fmt.Sprintf("round%d.svc.eu.dc.muster.internal", round), "10.0.3.1")
 		lookUpWith(t, old, us, func(answers string) bool { return answers == want })
 	}
 
 	for _, m := range members {
-		m.Program = muster
-		restartWith(t, m, holdAt(int(metric(t, m, "muster_cluster_feature_level"))))
+		m.Program = harness.Muster
+		restartWith(t, m, harness.HoldAt(int(harness.Metric(t, m, "muster_cluster_feature_level"))))
 	}
 	check("upgraded members that hold their level")
 	for _, m := range members {
-		writers[m].stop(t)
-		register(m, muster)
+		writers[m].Stop(t)
+		register(m, harness.Muster)
 	}
 	check("services that upgraded agents registered")
 	for _, m := range members {
 		restartWith(t, m)
 		awaitLatestLevel(t, m)
-		writers[m].stop(t)
-		register(m, muster)
+		writers[m].Stop(t)
+		register(m, harness.Muster)
 	}
 	check("the latest level")
 	link.Signal(t, syscall.SIGTERM)
-	link.Wait(t, waitTimeout)
-	startLink(muster)
+	link.Wait(t, harness.WaitTimeout)
+	startLink(harness.Muster)
 	check("an upgraded link")
 }
 
 // lookUpWith starts an agent and a DNS server of the given binary, with empty caches, and returns
 // their answers once accept does.
-func lookUpWith(t *testing.T, binary string, m *Member, accept func(answers string) bool) (answers string) {
+func lookUpWith(t *testing.T, binary string, m *harness.Member, accept func(answers string) bool) (answers string) {
 	t.Helper()
-	agent, address := newAgentHost(t, t.TempDir(), "node: {name: reader, addr: 10.0.2.9}"), freePort(t)
-	agent.start(t, binary, m.Client)
-	defer agent.stop(t)
-	server := start(t, program.NewOutput(), "", nil, binary, "dns", "--endpoints", m.Client, "--listen", address)
+	agent, address := harness.NewAgentHost(t, t.TempDir(), "node: {name: reader, addr: 10.0.2.9}"), harness.FreePort(t)
+	agent.Start(t, binary, m.Client)
+	defer agent.Stop(t)
+	server := harness.Start(t, program.NewOutput(), "", nil, binary, "dns", "--endpoints",
+		m.Client, "--listen", address)
 	defer server.Kill()
-	err := cluster.Poll(t.Context(), waitTimeout, 50*time.Millisecond, func() error {
+	err := cluster.Poll(t.Context(), harness.WaitTimeout, 50*time.Millisecond, func() error {
 		var b strings.Builder
 		for _, query := range releasedQueries {
-			fmt.Fprintf(&b, "agent, %[1]s: %[2]q\ndns, %[1]s: %[3]q\n", query, recordsOf(agent.dns, query), recordsOf(address, query))
+			fmt.Fprintf(&b, "agent, %[1]s: %[2]q\ndns, %[1]s: %[3]q\n",
+				query, recordsOf(agent.DNS, query), recordsOf(address, query))
 		}
 		for _, path := range []string{"web?passing", "legacy?passing&tag=primary", "legacy?passing&dc=eu"} {
 			var entries []struct {
@@ -112,7 +117,7 @@ func lookUpWith(t *testing.T, binary string, m *Member, accept func(answers stri
 					Meta        map[string]string
 				}
 			}
-			_, text := requestAs(t, "", "GET", agent.consul+"/v1/health/service/"+path, "")
+			_, text := harness.RequestAs(t, "", "GET", agent.Consul+"/v1/health/service/"+path, "")
 			_ = json.Unmarshal([]byte(text), &entries) // an error leaves no entries
 			fmt.Fprintf(&b, "consul, %s: %v\n", path, entries)
 		}

@@ -1,7 +1,6 @@
-package e2e
+package upgrade
 
 import (
-	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -17,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/test/compat"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
@@ -25,47 +25,18 @@ import (
 var upgradeTime = flag.Duration("upgrades", 0,
 	"how long to switch members between releases at random; nonzero also takes upgrades back, and upgrades one member")
 
-// oldProgramEnv names the environment variable that holds the path of testdata/oldprogram's binary. The
+// oldProgramEnv names the environment variable that holds the path of oldprogram's binary. The
 // test sets it when it reruns itself in a network namespace.
 const oldProgramEnv = "MUSTER_E2E_OLD_PROGRAM"
-
-// releaseSource extracts the last release into a temporary directory and returns that directory.
-func releaseSource(t *testing.T) string {
-	t.Helper()
-	root, source, commit := filepath.Join("..", "..", ".."), t.TempDir(), prereq.LastRelease(t)
-	out, err := exec.CommandContext(t.Context(), "bash", "-c", `set -o pipefail; git -C "$1" archive "$2" | tar -x -C "$3"`, "-", root, commit, source).CombinedOutput()
-	if err != nil {
-		t.Fatalf("extract the release %s: %v\n%s", commit, err, out)
-	}
-	return source
-}
-
-// buildAgainstRelease builds a program in testdata with the last release's packages, and returns its
-// path.
-func buildAgainstRelease(t *testing.T, name string) string {
-	t.Helper()
-	source, binary := releaseSource(t), filepath.Join(t.TempDir(), name)
-	pkg := "./internal/test/e2e/testdata/" + name
-	dir := filepath.Join(source, pkg)
-	if err := errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(filepath.Join("testdata", name)))); err != nil {
-		t.Fatal(err)
-	}
-	cmd := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-buildvcs=false", "-o", binary, pkg)
-	cmd.Dir, cmd.Env = source, append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build %s against the last release: %v\n%s", name, err, out)
-	}
-	return binary
-}
 
 // TestClustersAreUpgradedUnderLoad runs members on a non-loopback address, as in production. See
 // make upgrades.
 func TestClustersAreUpgradedUnderLoad(t *testing.T) {
 	old, oldProgram := prereq.LastReleaseBinary(t), os.Getenv(oldProgramEnv)
 	if oldProgram == "" {
-		oldProgram = buildAgainstRelease(t, "oldprogram")
+		oldProgram = harness.BuildAgainstRelease(t, "oldprogram")
 		t.Run("locks", func(t *testing.T) { checkLockPairs(t, old) })
-		t.Run("roles", func(t *testing.T) { startRoleMatrix(t, old).check(t) })
+		t.Run("roles", func(t *testing.T) { harness.StartRoleMatrix(t, old).Check(t) })
 		t.Run("drains", func(t *testing.T) { checkMixedDrains(t, old) })
 		if exec.Command("unshare", "-rn", "ip", "link", "set", "lo", "up").Run() == nil {
 			runInNamespace(t, oldProgramEnv+"="+oldProgram)
@@ -73,8 +44,10 @@ func TestClustersAreUpgradedUnderLoad(t *testing.T) {
 		}
 		t.Log("cannot create a network namespace; members listen on loopback")
 	} else {
-		host = "10.0.0.1"
-		if out, err := exec.Command("sh", "-c", "ip link set lo up && ip address add "+host+"/32 dev lo").CombinedOutput(); err != nil {
+		harness.Host = "10.0.0.1"
+		out, err := exec.Command("sh", "-c",
+			"ip link set lo up && ip address add "+harness.Host+"/32 dev lo").CombinedOutput()
+		if err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}
@@ -105,7 +78,7 @@ func runInNamespace(t *testing.T, env string) {
 		t.Fatal(err)
 	}
 	cmd := exec.CommandContext(t.Context(), "unshare", "-rn", self, "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=0", fmt.Sprintf("-upgrades=%v", *upgradeTime), "-record="+compat.Recording())
-	cmd.Env = append(os.Environ(), cluster.BinaryEnv+"="+muster, env)
+	cmd.Env = append(os.Environ(), cluster.BinaryEnv+"="+harness.Muster, env)
 	cmd.SysProcAttr = program.WithParent()
 	cmd.Stdout, cmd.Stderr = t.Output(), t.Output()
 	if err := cmd.Run(); err != nil {
@@ -115,14 +88,14 @@ func runInNamespace(t *testing.T, env string) {
 
 // An upgrade is a cluster that is moving from one release to the next, together with its clients.
 type upgrade struct {
-	*Cluster
+	*harness.Cluster
 	old        string // the earlier release's binary
 	level      float64
 	cl         *clientv3.Client
 	load       *load
-	publishers []*publishLoad
-	clients    map[string]*process // clients of the earlier release, which run throughout
-	dns        string              // address of the earlier release's DNS server
+	publishers []*harness.PublishLoad
+	clients    map[string]*harness.Process // clients of the earlier release, which run throughout
+	dns        string                      // address of the earlier release's DNS server
 	registered int64
 	agents     []*upgradeAgent // the current version first, then the earlier release
 	leases     string          // the agents' leases before the upgrade
@@ -131,7 +104,7 @@ type upgrade struct {
 
 func startUpgrade(t *testing.T, old, oldProgram string, n int) *upgrade {
 	t.Helper()
-	u := &upgrade{Cluster: newCluster(t, n, "--allow-insecure"), old: old}
+	u := &upgrade{Cluster: harness.NewCluster(t, n, "--allow-insecure"), old: old}
 	for _, m := range u.Members {
 		m.Program = u.old
 		m.Launch(t)
@@ -139,22 +112,23 @@ func startUpgrade(t *testing.T, old, oldProgram string, n int) *upgrade {
 	for _, m := range u.Members {
 		m.AwaitReady(t)
 	}
-	u.level = metric(t, u.Members[0], "muster_server_feature_level")
-	u.cl = connect(t, u.Endpoints()...)
+	u.level = harness.Metric(t, u.Members[0], "muster_server_feature_level")
+	u.cl = harness.Connect(t, u.Endpoints()...)
 	endpoints := strings.Join(u.Endpoints(), ",")
-	u.dns = freePort(t)
-	u.clients = map[string]*process{
-		"registrar": start(t, program.NewOutput(), "", nil, u.old, "registrar", "run", "--endpoints", endpoints,
+	u.dns = harness.FreePort(t)
+	u.clients = map[string]*harness.Process{
+		"registrar": harness.Start(t, program.NewOutput(), "", nil, u.old, "registrar", "run", "--endpoints", endpoints,
 			"--node=h1", "--name=web", "--addr=10.0.0.7", "--port=http=80", "--drain-delay=0s", "--", "sh", "-c", "exec tail --pid=$PPID -f /dev/null"),
-		"dns":  start(t, program.NewOutput(), "", nil, u.old, "dns", "--endpoints", endpoints, "--listen", u.dns),
-		"lock": start(t, program.NewOutput(), "", nil, u.old, "ctl", "--endpoints", endpoints, "lock", "job"),
+		"dns": harness.Start(t, program.NewOutput(), "", nil, u.old, "dns", "--endpoints",
+			endpoints, "--listen", u.dns),
+		"lock": harness.Start(t, program.NewOutput(), "", nil, u.old, "ctl", "--endpoints", endpoints, "lock", "job"),
 	}
-	eventually(t, "the old programs are running", func() bool {
-		locks := get(t, u.cl, "job", clientv3.WithPrefix(), clientv3.WithCountOnly()).Count
+	harness.Eventually(t, "the old programs are running", func() bool {
+		locks := harness.Get(t, u.cl, "job", clientv3.WithPrefix(), clientv3.WithCountOnly()).Count
 		return locks == 1 && len(u.resolve()) == 1
 	})
 	u.registered = u.webRevision(t)
-	u.clients["program"] = start(t, program.NewOutput(), "", nil, oldProgram, endpoints)
+	u.clients["program"] = harness.Start(t, program.NewOutput(), "", nil, oldProgram, endpoints)
 	u.startAgents(t)
 	u.leases = u.agentLeases(t)
 	u.load = startLoad(t, u.Cluster)
@@ -176,7 +150,7 @@ func (u *upgrade) resolve() []dns.RR {
 // webRevision returns the revision at which the only instance of web was registered.
 func (u *upgrade) webRevision(t *testing.T) int64 {
 	t.Helper()
-	r := get(t, u.cl, "/muster/v1/inst/default/web/", clientv3.WithPrefix())
+	r := harness.Get(t, u.cl, "/muster/v1/inst/default/web/", clientv3.WithPrefix())
 	if len(r.Kvs) != 1 {
 		t.Fatalf("web has %d instances", len(r.Kvs))
 	}
@@ -187,7 +161,7 @@ func (u *upgrade) webRevision(t *testing.T) int64 {
 // upgrading the first member.
 func (u *upgrade) oldLevelIsLower(t *testing.T) bool {
 	t.Helper()
-	return u.level < metric(t, u.Members[0], "muster_server_feature_level")
+	return u.level < harness.Metric(t, u.Members[0], "muster_server_feature_level")
 }
 
 // takeBack upgrades all members while they hold the earlier release's level, and returns them to
@@ -195,19 +169,20 @@ func (u *upgrade) oldLevelIsLower(t *testing.T) bool {
 func (u *upgrade) takeBack(t *testing.T) {
 	t.Helper()
 	for _, m := range u.Members {
-		m.Env = []string{holdAt(int(u.level))}
-		u.change(t, m, muster)
+		m.Env = []string{harness.HoldAt(int(u.level))}
+		u.change(t, m, harness.Muster)
 	}
 	u.checkAgents(t)
 	u.upgradeAgents(t)
 	first := u.Members[0]
-	if level := metric(t, first, "muster_cluster_feature_level"); level != u.level {
+	if level := harness.Metric(t, first, "muster_cluster_feature_level"); level != u.level {
 		t.Fatalf("the level rose from %v to %v", u.level, level)
 	}
 	snapshot := filepath.Join(t.TempDir(), "held.db")
-	mustCtl(t, first.Client, "snapshot", "save", snapshot)
-	if r := runProgram(t, nil, "", u.old, "ctl", "snapshot", "restore", snapshot, "--data-dir=restored"); r.code != 0 {
-		t.Errorf("the earlier release cannot restore a snapshot: %s", r.stderr)
+	harness.MustCtl(t, first.Client, "snapshot", "save", snapshot)
+	r := harness.RunProgram(t, nil, "", u.old, "ctl", "snapshot", "restore", snapshot, "--data-dir=restored")
+	if r.Code != 0 {
+		t.Errorf("the earlier release cannot restore a snapshot: %s", r.Stderr)
 	}
 	for _, m := range u.Members {
 		u.change(t, m, u.old) // with the variable still set, as an operator would leave it
@@ -220,20 +195,20 @@ func (u *upgrade) takeBack(t *testing.T) {
 func (u *upgrade) steps(t *testing.T) {
 	t.Helper()
 	first := u.Members[0]
-	u.change(t, first, muster)
+	u.change(t, first, harness.Muster)
 	if len(u.Members) == 1 {
 		return
 	}
 	u.MakeLeader(t, u.cl, first)
 	u.change(t, first, u.old)
-	u.change(t, first, muster)
-	u.change(t, u.Members[1], muster)
+	u.change(t, first, harness.Muster)
+	u.change(t, u.Members[1], harness.Muster)
 	u.MakeLeader(t, u.cl, u.Members[1])
 	u.awaitProgress(t)
 	u.checkAgents(t)
 	for end := time.Now().Add(*upgradeTime); time.Now().Before(end); {
 		if m := u.Members[rand.IntN(2)]; m.Program == u.old {
-			u.change(t, m, muster)
+			u.change(t, m, harness.Muster)
 		} else {
 			u.change(t, m, u.old)
 		}
@@ -242,19 +217,20 @@ func (u *upgrade) steps(t *testing.T) {
 		}
 	}
 	for _, m := range u.Members[:2] {
-		if m.Program != muster {
-			u.change(t, m, muster)
+		if m.Program != harness.Muster {
+			u.change(t, m, harness.Muster)
 		}
 	}
 	if u.oldLevelIsLower(t) {
-		if r := runProgram(t, nil, "", muster, "ctl", "--endpoints", first.Client, "doctor"); !strings.Contains(r.stdout, "run different releases: the oldest release is on m3.") {
-			t.Errorf("unexpected doctor output: %s%s", r.stdout, r.stderr)
+		r := harness.RunProgram(t, nil, "", harness.Muster, "ctl", "--endpoints", first.Client, "doctor")
+		if !strings.Contains(r.Stdout, "run different releases: the oldest release is on m3.") {
+			t.Errorf("unexpected doctor output: %s%s", r.Stdout, r.Stderr)
 		}
 	}
-	u.change(t, u.Members[2], muster)
+	u.change(t, u.Members[2], harness.Muster)
 }
 
-func (u *upgrade) change(t *testing.T, m *Member, to string) {
+func (u *upgrade) change(t *testing.T, m *harness.Member, to string) {
 	t.Helper()
 	m.Stop(t)
 	m.Program = to
@@ -267,15 +243,17 @@ func (u *upgrade) change(t *testing.T, m *Member, to string) {
 func (u *upgrade) awaitProgress(t *testing.T) {
 	t.Helper()
 	turn := func() string {
-		for _, kv := range get(t, u.cl, "program/turn").Kvs {
+		for _, kv := range harness.Get(t, u.cl, "program/turn").Kvs {
 			return string(kv.Value)
 		}
 		return ""
 	}
 	before := turn()
 	u.load.awaitProgress(t)
-	awaitPublications(t, u.publishers)
-	eventually(t, "the old SDK client makes progress", func() bool { return u.clients["program"].Ended() || turn() != before })
+	harness.AwaitPublications(t, u.publishers)
+	harness.Eventually(t, "the old SDK client makes progress", func() bool {
+		return u.clients["program"].Ended() || turn() != before
+	})
 	for name, p := range u.clients {
 		if p.Ended() {
 			t.Fatalf("the old %s has ended:\n%s", name, p.Log())
@@ -284,7 +262,9 @@ func (u *upgrade) awaitProgress(t *testing.T) {
 	if answer := u.resolve(); len(answer) != 1 {
 		t.Fatalf("the old DNS server answers %v:\n%s", answer, u.clients["dns"].Log())
 	}
-	if r := runProgram(t, nil, "", u.old, "ctl", "--endpoints", strings.Join(u.Endpoints(), ","), "get", "--print-value-only", loadKey(0, 0)); r.code != 0 || r.stdout != "x\n" {
+	r := harness.RunProgram(t, nil, "", u.old, "ctl", "--endpoints", strings.Join(u.Endpoints(), ","), "get",
+		"--print-value-only", loadKey(0, 0))
+	if r.Code != 0 || r.Stdout != "x\n" {
 		t.Fatalf("the old muster ctl get: %+v", r)
 	}
 }
@@ -293,8 +273,9 @@ func (u *upgrade) awaitProgress(t *testing.T) {
 func (u *upgrade) finish(t *testing.T) {
 	t.Helper()
 	for _, m := range u.Members {
-		eventually(t, m.Name+" is at the level that it speaks", func() bool {
-			return metric(t, m, "muster_cluster_feature_level") == metric(t, m, "muster_server_feature_level")
+		harness.Eventually(t, m.Name+" is at the level that it speaks", func() bool {
+			return harness.Metric(t, m, "muster_cluster_feature_level") == harness.Metric(t, m,
+				"muster_server_feature_level")
 		})
 	}
 	u.checkAgents(t)
@@ -306,7 +287,7 @@ func (u *upgrade) finish(t *testing.T) {
 	switch {
 	case !u.oldLevelIsLower(t):
 		u.change(t, last, u.old)
-		u.change(t, last, muster)
+		u.change(t, last, harness.Muster)
 	case len(u.Members) > 1:
 		u.requireNoDowngrade(t, last)
 	}
@@ -316,7 +297,8 @@ func (u *upgrade) finish(t *testing.T) {
 	u.checkPublishers(t)
 	u.stopClients(t)
 	u.load.finish(t, u.Cluster)
-	if r := must[*clientv3.AlarmResponse](t)(u.cl.AlarmList(within(t, waitTimeout))); len(r.Alarms) != 0 {
+	r := harness.Must[*clientv3.AlarmResponse](t)(u.cl.AlarmList(harness.Within(t, harness.WaitTimeout)))
+	if len(r.Alarms) != 0 {
 		t.Errorf("alarms %v", r.Alarms)
 	}
 	// The longest allowed wait leaves time for an election. An election takes up to two timeouts of
@@ -331,41 +313,47 @@ func (u *upgrade) finish(t *testing.T) {
 // stopClients stops the old clients, which release everything they hold.
 func (u *upgrade) stopClients(t *testing.T) {
 	t.Helper()
-	next := start(t, program.NewOutput(), "", nil, muster, "ctl", "--endpoints", u.Members[0].Client, "lock", "job", "echo", "mine now")
-	eventually(t, "a new client waits for the lock", func() bool { return get(t, u.cl, "job", clientv3.WithPrefix()).Count == 2 })
+	next := harness.Start(t, program.NewOutput(), "", nil, harness.Muster, "ctl", "--endpoints", u.Members[0].Client,
+		"lock", "job", "echo", "mine now")
+	harness.Eventually(t, "a new client waits for the lock", func() bool {
+		return harness.Get(t, u.cl, "job", clientv3.WithPrefix()).Count == 2
+	})
 	u.clients["lock"].Signal(t, syscall.SIGTERM)
-	if err := next.AwaitLine(within(t, waitTimeout), "mine now"); err != nil {
+	if err := next.AwaitLine(harness.Within(t, harness.WaitTimeout), "mine now"); err != nil {
 		t.Errorf("the lock that an old client released: %v", err)
 	}
 	u.clients["program"].Signal(t, syscall.SIGTERM)
-	if state := u.clients["program"].Wait(t, waitTimeout); !state.Success() || get(t, u.cl, "program/lock", clientv3.WithPrefix()).Count != 0 {
+	state := u.clients["program"].Wait(t, harness.WaitTimeout)
+	if !state.Success() || harness.Get(t, u.cl, "program/lock", clientv3.WithPrefix()).Count != 0 {
 		t.Errorf("the old program on the SDK exited with %v; output: %s", state, u.clients["program"].Log())
 	}
 	u.clients["registrar"].Signal(t, syscall.SIGTERM)
-	eventually(t, "the old DNS server no longer resolves web", func() bool { return len(u.resolve()) == 0 })
+	harness.Eventually(t, "the old DNS server no longer resolves web", func() bool { return len(u.resolve()) == 0 })
 }
 
 // requireNoDowngrade checks that a member of a release with a lower feature level can neither join
 // the fully upgraded cluster nor open an upgraded member's data.
-func (u *upgrade) requireNoDowngrade(t *testing.T, last *Member) {
+func (u *upgrade) requireNoDowngrade(t *testing.T, last *harness.Member) {
 	t.Helper()
-	joiner := newMember(t, "m4", last.Args[0]+",m4=http://", "--initial-cluster-state=existing", "--allow-insecure")
+	joiner := harness.NewMember(t, "m4", last.Args[0]+",m4=http://",
+		"--initial-cluster-state=existing", "--allow-insecure")
 	joiner.Args[0] += joiner.Peer
 	joiner.Program = u.old
-	eventually(t, "a learner is added", func() bool {
-		_, err := u.cl.MemberAddAsLearner(within(t, waitTimeout), []string{"http://" + joiner.Peer})
+	harness.Eventually(t, "a learner is added", func() bool {
+		_, err := u.cl.MemberAddAsLearner(harness.Within(t, harness.WaitTimeout), []string{"http://" + joiner.Peer})
 		return err == nil
 	})
 	joiner.Launch(t)
 	last.Stop(t)
 	last.Program = u.old
 	last.Launch(t)
-	last.Wait(t, waitTimeout)
-	requireRefusal(t, result{last.Cmd.ProcessState.ExitCode(), "", last.Log()}, 1, "newer release")
-	last.Program = muster
+	last.Wait(t, harness.WaitTimeout)
+	harness.RequireRefusal(t, harness.Result{Code: last.Cmd.ProcessState.ExitCode(), Stdout: "", Stderr: last.Log()},
+		1, "newer release")
+	last.Program = harness.Muster
 	last.Start(t)
 	const refusal = "this release is too old to join the cluster"
-	if state := joiner.Wait(t, waitTimeout); state.Success() || !strings.Contains(joiner.Log(), refusal) {
-		t.Errorf("a joiner that is too old exited with %v; output:\n%s", state, tail(joiner.Log()))
+	if state := joiner.Wait(t, harness.WaitTimeout); state.Success() || !strings.Contains(joiner.Log(), refusal) {
+		t.Errorf("a joiner that is too old exited with %v; output:\n%s", state, harness.Tail(joiner.Log()))
 	}
 }

@@ -1,4 +1,4 @@
-package e2e
+package upgrade
 
 import (
 	"fmt"
@@ -6,7 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/internal/test/e2e/testdata/publisher/pubload"
+	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/test/e2e/harness/testdata/publisher/pubload"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -15,22 +16,26 @@ import (
 func (u *upgrade) startPublishers(t *testing.T) {
 	t.Helper()
 	if *upgradeTime != 0 {
-		u.publishers = append(u.publishers, startReleasedLoad(t, buildAgainstRelease(t, "publisher"), u.Endpoints()...))
+		u.publishers = append(u.publishers,
+			harness.StartReleasedLoad(t, harness.BuildAgainstRelease(t, "publisher"), u.Endpoints()...))
 	}
-	u.publishers = append(u.publishers, startPublishLoad(t, "direct", 2, sdkClient(t, nil, u.Endpoints()...)))
+	u.publishers = append(u.publishers,
+		harness.StartPublishLoad(t, "direct", 2, harness.SDKClient(t, nil, u.Endpoints()...)))
 	for _, a := range u.agents {
-		u.publishers = append(u.publishers, startPublishLoad(t, a.node, 1, sdkClient(t, nil, a.etcd)))
+		u.publishers = append(u.publishers, harness.StartPublishLoad(t, a.node, 1, harness.SDKClient(t, nil, a.Etcd)))
 	}
 }
 
 // markStarving notes whether the level may rise. Publishers and agents of the earlier release cannot
 // use the append command, so the upgrade guide holds the level for their sake.
 func (u *upgrade) markStarving() {
-	if slices.ContainsFunc(u.Members, func(m *Member) bool { return m.Program != muster || m.Env != nil }) {
+	if slices.ContainsFunc(u.Members, func(m *harness.Member) bool {
+		return m.Program != harness.Muster || m.Env != nil
+	}) {
 		return
 	}
 	for _, l := range u.publishers {
-		l.mayStarve = l.name == releasedLoad || l.name == u.agents[1].node
+		l.MayStarve = l.Name == harness.ReleasedLoad || l.Name == u.agents[1].node
 	}
 }
 
@@ -39,30 +44,33 @@ func (u *upgrade) markStarving() {
 func (u *upgrade) checkPublishers(t *testing.T) {
 	t.Helper()
 	if *upgradeTime != 0 {
-		awaitAppends(t, u.Cluster)
+		harness.AwaitAppends(t, u.Cluster)
 	}
-	client := sdkClient(t, nil, u.Endpoints()...)
-	t.Logf("calls of publishers: %v", checkPublications(t, client, u.publishers, nil))
+	client := harness.SDKClient(t, nil, u.Endpoints()...)
+	t.Logf("calls of publishers: %v", harness.CheckPublications(t, client, u.publishers, nil))
 
 	oldCtl := func(args ...string) string {
-		r := runProgram(t, nil, "", u.old, append([]string{"ctl", "--endpoints", u.Members[0].Client}, args...)...)
-		if r.code != 0 {
-			t.Fatalf("the old muster ctl %v: %s", args, r.stderr)
+		r := harness.RunProgram(t, nil, "", u.old,
+			append([]string{"ctl", "--endpoints", u.Members[0].Client}, args...)...)
+		if r.Code != 0 {
+			t.Fatalf("the old muster ctl %v: %s", args, r.Stderr)
 		}
-		return r.stdout
+		return r.Stdout
 	}
-	mustCtl(t, u.Members[0].Client, "topic", "publish", pubload.Topic, "last")
-	log := must[sdk.GetResult](t)(client.Get(within(t, waitTimeout), pubload.Topic+"/log/", sdk.WithPrefix())).KVs
+	harness.MustCtl(t, u.Members[0].Client, "topic", "publish", pubload.Topic, "last")
+	log := harness.Must[sdk.GetResult](t)(client.Get(harness.Within(t, harness.WaitTimeout),
+		pubload.Topic+"/log/", sdk.WithPrefix())).KVs
 	var want strings.Builder
 	for _, kv := range log {
 		fmt.Fprintf(&want, "%s\n", kv.Value)
 	}
 	got := oldCtl("topic", "subscribe", pubload.Topic, "--from=oldest", fmt.Sprint("--count=", len(log)))
 	if got != want.String() {
-		t.Errorf("the old subscriber's output ends with:\n%s\nwant:\n%s", tail(got), tail(want.String()))
+		t.Errorf("the old subscriber's output ends with:\n%s\nwant:\n%s",
+			harness.Tail(got), harness.Tail(want.String()))
 	}
 	oldCtl("topic", "trim", pubload.Topic, "--keep=1")
 	if got := oldCtl("get", pubload.Topic+"/log/", "--prefix", "--print-value-only"); got != "last\n" {
-		t.Errorf("after the old release has trimmed it, the topic ends with:\n%s", tail(got))
+		t.Errorf("after the old release has trimmed it, the topic ends with:\n%s", harness.Tail(got))
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/cmd/internal/agent/authcache"
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -36,11 +37,11 @@ func newIsolatedFixture(t *testing.T) *fixture {
 	if os.Getenv(marker) != "" {
 		return newFixture(t)
 	}
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Namespaces(t)
 	script := fmt.Sprintf(`ip link set lo up; for ip in %s %s %s; do ip address add $ip/32 dev lo; done; exec "$@"`, bridgeIP, containerIP, strangerIP)
 	cmd := exec.CommandContext(t.Context(), "unshare", "-rn", "sh", "-ec", script, "sh", os.Args[0], "-test.run=^"+t.Name()+"$")
-	cmd.Env = append(os.Environ(), marker+"=1")
+	cmd.Env = append(os.Environ(), marker+"=1", slot.DirEnv+"="+t.TempDir())
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/agent/etcdproxy"
 	"github.com/musterhq/muster/cmd/internal/support/terminal"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func (f *fixture) wantOutput(want string, args ...string) {
@@ -114,6 +115,7 @@ func TestEachStateOfAPrefixCacheHasItsProblem(t *testing.T) {
 }
 
 func TestAStoppingAgentFinishesItsRequests(t *testing.T) {
+	slot.Parallel(t)
 	a := &agent{log: slog.New(slog.DiscardHandler), failed: make(chan error, 1)}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 
 	"github.com/musterhq/muster/internal/files/statefile"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 const withEtcdCopies = "etcd-listen: 127.0.0.1:0\netcd-prefixes: [/muster/, secret/]\n"
@@ -45,6 +46,7 @@ func TestStatusReportsEachDamagedFileOnce(t *testing.T) {
 }
 
 func TestDamagedStateFilesNeitherStopTheAgentNorGrantAccess(t *testing.T) {
+	slot.Parallel(t)
 	for name, damage := range map[string]func(path string, old []byte) error{
 		"empty":     func(path string, _ []byte) error { return os.WriteFile(path, nil, 0o600) },
 		"truncated": func(path string, old []byte) error { return os.WriteFile(path, old[:len(old)/2], 0o600) },

@@ -17,6 +17,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -40,7 +41,7 @@ func newFixture(t *testing.T) *fixture {
 
 // newHostFixture returns a fixture without a member.
 func newHostFixture(t *testing.T) *fixture {
-	t.Parallel()
+	slot.Parallel(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	t.Cleanup(cancel)
 	f := &fixture{T: t, ctx: ctx, dir: t.TempDir()}

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/registrytest"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -150,7 +151,7 @@ func TestAnAliasCheckFollowsItsTarget(t *testing.T) {
 }
 
 func TestFollowAndPinComeFromVariables(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	env := map[string]string{"MUSTER_FOLLOW": "used", "MUSTER_PIN": "db,mail.shop"}
 	c, err := loadSettings(nil, func(name string) string { return env[name] })
 	if err != nil {

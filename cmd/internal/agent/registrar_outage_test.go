@@ -10,9 +10,12 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestReadersFollowTheHostsChecksDuringAnOutage(t *testing.T) {
+	slot.Parallel(t)
 	for _, follow := range []string{"all", "used"} {
 		t.Run(follow, func(t *testing.T) { testOwnChecksDuringAnOutage(newFixture(t), follow) })
 	}

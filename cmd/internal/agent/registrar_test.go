@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -59,6 +60,7 @@ func TestRoleWithOnlyItsOwnKeysRegistersWhatItMay(t *testing.T) {
 }
 
 func TestOtherHostWithTheSameNodeNameIsReported(t *testing.T) {
+	slot.Parallel(t)
 	for name, settings := range map[string]string{"with a catalog": withHTTP, "without": ""} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
@@ -192,6 +194,7 @@ func TestSidecarRegistersItsValidServicesUnderThePodsName(t *testing.T) {
 }
 
 func TestAliasFollowsServicesOfOtherHosts(t *testing.T) {
+	slot.Parallel(t)
 	for name, settings := range map[string]string{"with a catalog": withHTTP, "without": ""} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)

@@ -12,11 +12,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
 func TestCommandsFailWithTheCauseInsteadOfRunning(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for _, c := range []struct {
 		command    func() *cobra.Command
 		args, want string

@@ -5,9 +5,11 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestAnAliasOfDrainedTargetsIsDrainedAndNotFailing(t *testing.T) {
+	slot.Parallel(t)
 	const services = `node-addr: 10.0.0.1
 services:
   - {name: app, ports: {http: 80}}

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // A scriptedQueue is a member's Queue service that accepts every stream, and runs the function.
@@ -75,6 +76,7 @@ func TestAHalfClosedQueueStreamGetsItsReplies(t *testing.T) {
 }
 
 func TestAnInterruptedQueueStreamDeclinesNothing(t *testing.T) {
+	slot.Parallel(t)
 	for name, interrupt := range map[string]func(*rig){
 		"the member is lost": (*rig).dropLink,
 		"the agent stops":    func(r *rig) { r.proxy.stop() },

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 var histories = flag.Int("histories", 4, "how many random histories of watches to play")
@@ -146,7 +147,7 @@ func randomWrite(rng *rand.Rand) *pb.TxnRequest {
 // Clients create and cancel watches, request progress and stall, while keys change and the link to
 // the member breaks.
 func TestMergedWatchesEqualDirectOnesInRandomHistories(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for seed := range *histories {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			r, rng := newRig(t), rand.New(rand.NewPCG(uint64(seed), 1))

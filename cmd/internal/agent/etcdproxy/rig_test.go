@@ -30,6 +30,7 @@ import (
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/relaylimit"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -60,7 +61,7 @@ type stubs struct {
 }
 
 func newRig(t *testing.T, prefixes ...string) *rig {
-	t.Parallel()
+	slot.Parallel(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	t.Cleanup(cancel)
 	r := &rig{T: t, ctx: ctx, user: "root", bindingFile: filepath.Join(t.TempDir(), "binding")}

@@ -7,12 +7,14 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
 // The expected output comes from etcdctl 3.7.3. In its "simple" format, etcdctl separates the
 // fields by one or two spaces depending on the build.
 func TestAlarmOutputMatchesEtcdctl(t *testing.T) {
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 1)
 	endpoint := cluster.Endpoints()[0]
 	conn := pb.NewMaintenanceClient(cluster.Client().Conn())

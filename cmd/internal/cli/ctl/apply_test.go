@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -31,6 +32,7 @@ func (r *syncRig) requireNoChange(do func()) {
 }
 
 func TestAMistakeInASettingsFileChangesNothing(t *testing.T) {
+	slot.Parallel(t)
 	r := newApplyRig(t)
 	r.ok("user add bob --no-password")
 	r.apply("roles: {old: {}}\nholders: {bob: old}\nquotas: {a/: {keys: 1}}", "--yes", 0, "Applied 3 changes")
@@ -68,6 +70,7 @@ func TestAMistakeInASettingsFileChangesNothing(t *testing.T) {
 }
 
 func TestARunningServiceIsGuardedHoweverItsRoleGoes(t *testing.T) {
+	slot.Parallel(t)
 	r := newApplyRig(t)
 	r.ok("user add ann --no-password")
 	r.ok("user add bob --no-password")
@@ -92,6 +95,7 @@ func TestARunningServiceIsGuardedHoweverItsRoleGoes(t *testing.T) {
 }
 
 func TestApplyRespectsOtherWriters(t *testing.T) {
+	slot.Parallel(t)
 	r := newApplyRig(t)
 	const file = "roles: {}\nholders: {}\nservices: {web: {lb: rr}}\ndns: {db.example.org: {A: 10.0.0.5}}"
 	r.ok("service set web --protect-threshold 0.5")
@@ -116,6 +120,7 @@ func TestApplyRespectsOtherWriters(t *testing.T) {
 }
 
 func TestSetCommandsSkipEqualValues(t *testing.T) {
+	slot.Parallel(t)
 	r := newApplyRig(t)
 	for _, c := range []struct{ first, equal, other, output string }{
 		{"service set db --lb rr --reason x", "service set DB --lb rr", "service set db --lb rr --reason y", ": set"},
@@ -138,6 +143,7 @@ func TestSetCommandsSkipEqualValues(t *testing.T) {
 }
 
 func TestImportCheckReportsADifferenceByItsExitCode(t *testing.T) {
+	slot.Parallel(t)
 	r := newApplyRig(t)
 	r.put("1", "/shop/a")
 	r.input = r.ok("export /shop/")
@@ -155,6 +161,7 @@ func TestImportCheckReportsADifferenceByItsExitCode(t *testing.T) {
 }
 
 func TestOnlyAStrictCheckFailsForDisabledAuthentication(t *testing.T) {
+	slot.Parallel(t)
 	r := newApplyRig(t)
 	for _, file := range []string{"holders: {}", "services: {}"} {
 		r.apply(file, "--check", 0, "Warning: authentication is disabled")

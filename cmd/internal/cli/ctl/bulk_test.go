@@ -11,13 +11,14 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry"
 	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
 func TestBulkCommandsSpareLiveRecords(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 1, "--unsafe-no-fsync")
 	client := cluster.Client()
 	for _, c := range []struct {

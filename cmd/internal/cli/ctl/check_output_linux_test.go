@@ -14,10 +14,11 @@ import (
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestAnErrorPageIsStoredButNotDisplayed(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	const page = "<!DOCTYPE html>\n<html><body>Service unavailable</body></html>\n"
 	var body atomic.Value // empty while the service is healthy
 	body.Store(page)

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -26,6 +27,7 @@ func offered(t *testing.T, endpoint, line string) []string {
 }
 
 func TestNamesAreCompletedFromTheCluster(t *testing.T) {
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 1, "--bcrypt-cost=4")
 	endpoint := cluster.Endpoints()[0]
 	keys := strings.Fields(`app app/a app/db/host app/db/port app/$(date) app/z /muster/hosts/h1 /muster/v1/ovr-node/h2
@@ -93,6 +95,7 @@ func TestNamesAreCompletedFromTheCluster(t *testing.T) {
 }
 
 func TestCompletionGivesUpOnASilentServer(t *testing.T) {
+	slot.Parallel(t)
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -106,6 +109,7 @@ func TestCompletionGivesUpOnASilentServer(t *testing.T) {
 }
 
 func TestConsoleAndSnapshotSavePrintJSON(t *testing.T) {
+	slot.Parallel(t)
 	endpoint, file := mustertest.Start(t, 1).Endpoints()[0], filepath.Join(t.TempDir(), "a.db")
 	for _, c := range []struct {
 		args        []string

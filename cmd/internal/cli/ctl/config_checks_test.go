@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/client/rollout"
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -50,6 +51,7 @@ func (r settingRig) resume(flags, veto string) {
 }
 
 func TestACheckVetoesIfItIsWorseThanAtTheOffer(t *testing.T) {
+	slot.Parallel(t)
 	const warns = "the check b of the instance web.default/one passed, and now warns"
 	for name, c := range map[string]struct{ states, pause, veto string }{
 		"begins to warn":          {"pp pw", "0s", warns},
@@ -63,7 +65,7 @@ func TestACheckVetoesIfItIsWorseThanAtTheOffer(t *testing.T) {
 		"provisional, at the end": {"pp pe", "0s", "is now critical"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			r := newSettingRig(t)
 			a, states := r.announce("one"), strings.Fields(c.states)
 			r.setChecks(a, states[0])
@@ -77,9 +79,10 @@ func TestACheckVetoesIfItIsWorseThanAtTheOffer(t *testing.T) {
 }
 
 func TestOnlyAConfirmedFailureEndsAPauseEarly(t *testing.T) {
+	slot.Parallel(t)
 	for state, early := range map[string]bool{"c": true, "w": true, "e": false} {
 		t.Run(state, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			r := newSettingRig(t)
 			a := r.announce("one")
 			r.setChecks(a, "p")
@@ -112,6 +115,7 @@ func (r settingRig) pauseEnded(s rollout.Status) bool {
 }
 
 func TestFewerThanHalfOfTheInstancesMayLeave(t *testing.T) {
+	slot.Parallel(t)
 	const exits, gone = "--allow-exits", "is gone without a drain"
 	for name, c := range map[string]struct {
 		instances, leaving int
@@ -131,7 +135,7 @@ func TestFewerThanHalfOfTheInstancesMayLeave(t *testing.T) {
 		"each one, repeatedly": {3, 3, "", "repeat", exits, "has failed repeatedly"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			r := newSettingRig(t)
 			var all []*discovery.Announcement
 			for i := range c.instances {
@@ -162,6 +166,7 @@ func TestFewerThanHalfOfTheInstancesMayLeave(t *testing.T) {
 }
 
 func TestTheDefaultPauseOutlastsSlowChecks(t *testing.T) {
+	slot.Parallel(t)
 	r := newSettingRig(t)
 	reg := registry.New(registry.Config{Store: r.client})
 	a := r.announce("one")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/internal/client/rollout"
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // followQuoting starts a reader that refuses a value with "zero" in it, and quotes it in its error.
@@ -32,6 +33,7 @@ func (r settingRig) followQuoting() {
 }
 
 func TestPublishWritesNoValueIntoALog(t *testing.T) {
+	slot.Parallel(t)
 	r := newSettingRig(t)
 	r.followQuoting()
 	for place, value := range map[string]func(rate string) string{
@@ -58,6 +60,7 @@ func TestPublishWritesNoValueIntoALog(t *testing.T) {
 }
 
 func TestPublishShowsTheValuesOnATerminal(t *testing.T) {
+	slot.Parallel(t)
 	sh := newShell(t)
 	file := filepath.Join(t.TempDir(), "value")
 	if err := os.WriteFile(file, []byte("new"), 0o600); err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/client/rollout"
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -32,6 +33,7 @@ func (r settingRig) check(err error) {
 }
 
 func TestAServiceVetoesOnlyForInstancesThatWereHealthy(t *testing.T) {
+	slot.Parallel(t)
 	r := newSettingRig(t)
 	ctx := t.Context()
 	r.follow(r.client, "h1", "h2")
@@ -117,6 +119,7 @@ func TestAServiceVetoesOnlyForInstancesThatWereHealthy(t *testing.T) {
 }
 
 func TestPublishWarnsOfChecksThatCannotVeto(t *testing.T) {
+	slot.Parallel(t)
 	r := newSettingRig(t)
 	const preview = "config publish app/k - --service web --dry-run"
 	a := r.announce("one")
@@ -137,6 +140,7 @@ func (r settingRig) leaseOf(a *discovery.Announcement) int64 {
 }
 
 func TestAnUnreadableServiceIsRefusedBeforeTheOffer(t *testing.T) {
+	slot.Parallel(t)
 	r := newSettingRig(t)
 	const withoutLookups = "--write app/ --write _muster/config/next/app/ --read _muster/config/readers/app/"
 	r.run("", "role add root", 0)
@@ -166,6 +170,7 @@ func TestAnUnreadableServiceIsRefusedBeforeTheOffer(t *testing.T) {
 }
 
 func TestNoDiffHidesReadersErrors(t *testing.T) {
+	slot.Parallel(t)
 	r := newSettingRig(t)
 	r.follow(r.client, "h1")
 	r.run("bad", publishAtOnce+" --no-diff -w json", exitError, "h1 shop refused it", "!comma")

@@ -1,8 +1,13 @@
 package ctl
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/slot"
+)
 
 func TestPublishAppearsInTheHistoryWithoutItsValue(t *testing.T) {
+	slot.Parallel(t)
 	r := newSettingRig(t)
 	r.follow(r.client, "h1")
 	r.run("bad", publishAtOnce, exitError)

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/client/announced"
 	"github.com/musterhq/muster/internal/client/rollout"
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -64,6 +65,7 @@ func (r settingRig) readerOf(a *discovery.Announcement, id string, apply func(*d
 }
 
 func TestOnlyTheInstancesOfReadersWithTheValueVeto(t *testing.T) {
+	slot.Parallel(t)
 	const critical = "web.default/one was healthy, and is now critical"
 	for name, c := range map[string]struct{ fails, leaves, flags, veto string }{
 		"its own":                    {fails: "one", veto: critical},
@@ -75,7 +77,7 @@ func TestOnlyTheInstancesOfReadersWithTheValueVeto(t *testing.T) {
 		"one leaves before its turn": {leaves: "two"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			r := newSettingRig(t)
 			var all sync.Map
 			all.Store("one", r.ownReader("one", func(*discovery.Announcement) {
@@ -99,6 +101,7 @@ func TestOnlyTheInstancesOfReadersWithTheValueVeto(t *testing.T) {
 }
 
 func TestEachReaderOfAnInstanceMayWarmUpOnce(t *testing.T) {
+	slot.Parallel(t)
 	for name, c := range map[string]struct {
 		first, second int // the failures that each reader causes
 		flags, veto   string
@@ -109,7 +112,7 @@ func TestEachReaderOfAnInstanceMayWarmUpOnce(t *testing.T) {
 		"the second twice": {first: 1, second: 2, veto: "has failed repeatedly"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			r := newSettingRig(t)
 			a := r.announce("one")
 			for i, failures := range []int{c.first, c.second} {
@@ -131,13 +134,14 @@ func TestEachReaderOfAnInstanceMayWarmUpOnce(t *testing.T) {
 }
 
 func TestAllowExitsLetsHealthyInstancesOfReadersLeave(t *testing.T) {
+	slot.Parallel(t)
 	for name, c := range map[string]struct{ last, flags, veto string }{
 		"recycled":       {last: "p"},
 		"after failing":  {last: "c", veto: "is gone without a drain"},
 		"with --service": {last: "p", flags: "--service web", veto: "1 of 2 instances have left"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			r := newSettingRig(t)
 			for _, id := range []string{"one", "two"} {
 				r.ownReader(id, func(a *discovery.Announcement) {
@@ -156,6 +160,7 @@ func TestAllowExitsLetsHealthyInstancesOfReadersLeave(t *testing.T) {
 }
 
 func TestThePauseIsLongerOnlyForAnInstanceWithChecks(t *testing.T) {
+	slot.Parallel(t)
 	for checked, want := range map[string]int64{"one": 40, "two": 10, "other": 10} {
 		r := newSettingRig(t)
 		all := map[string]*discovery.Announcement{
@@ -201,6 +206,7 @@ func TestAGoReaderNamesWhatItsProcessAnnounces(t *testing.T) {
 }
 
 func TestAnEmptyValueIsPublishedOnlyOnPurpose(t *testing.T) {
+	slot.Parallel(t)
 	r := newSettingRig(t)
 	r.follow(r.client, "h1")
 	file := filepath.Join(t.TempDir(), "empty")
@@ -214,6 +220,7 @@ func TestAnEmptyValueIsPublishedOnlyOnPurpose(t *testing.T) {
 }
 
 func TestWhiteSpaceAloneCountsAsAnEmptyValue(t *testing.T) {
+	slot.Parallel(t)
 	r := newSettingRig(t)
 	r.follow(r.client, "h1")
 	file := filepath.Join(t.TempDir(), "blank")

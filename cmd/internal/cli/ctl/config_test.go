@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/client/rollout"
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -88,6 +89,7 @@ func (r settingRig) publishUntil(value, progress string) *running {
 const publishAtOnce = "config publish app/k - --pause 0s"
 
 func TestPublishReportsEachOutcome(t *testing.T) {
+	slot.Parallel(t)
 	r := newSettingRig(t)
 	r.run("new", publishAtOnce, exitError, "no readers", "'put'", "!To resume")
 	r.run("new", "config publish app/typo - -w json", exitError, `"outcome":"not-started"`, "does not exist")
@@ -115,6 +117,7 @@ func TestPublishReportsEachOutcome(t *testing.T) {
 }
 
 func TestAnInterruptedPublishIsResumedOrAborted(t *testing.T) {
+	slot.Parallel(t)
 	r := newSettingRig(t)
 	r.follow(r.client, "h1", "h2")
 	interrupt := func() {
@@ -136,6 +139,7 @@ func TestAnInterruptedPublishIsResumedOrAborted(t *testing.T) {
 }
 
 func TestPublishCountsTheReadersThatItDidNotAsk(t *testing.T) {
+	slot.Parallel(t)
 	r := newSettingRig(t)
 	r.follow(r.client, "h1")
 	c := r.publishUntil("new", "1 of 1 readers")
@@ -148,6 +152,7 @@ func TestPublishCountsTheReadersThatItDidNotAsk(t *testing.T) {
 }
 
 func TestAbortFailsIfAReaderLeavesWithoutReturning(t *testing.T) {
+	slot.Parallel(t)
 	r := newSettingRig(t)
 	r.follow(r.client, "h1")
 	c := r.start("slow", publishAtOnce)
@@ -164,6 +169,7 @@ func TestAbortFailsIfAReaderLeavesWithoutReturning(t *testing.T) {
 }
 
 func TestOnlyAPublishersRoleChangesASetting(t *testing.T) {
+	slot.Parallel(t)
 	r := newSettingRig(t)
 	for name, flags := range map[string]string{
 		"root": "", "reader": "--config app/", "ci": "--publish app/", "viewer": "--for viewer --prefix docs/",
@@ -194,6 +200,7 @@ func TestOnlyAPublishersRoleChangesASetting(t *testing.T) {
 }
 
 func TestGrantsForSettingsAreAddedAndReplacedLikeOthers(t *testing.T) {
+	slot.Parallel(t)
 	r := newSettingRig(t)
 	r.run("", "role add app --for app", 0, "!_muster")
 	r.run("", "role add app --for app --config app/", 0, "write app/", "may also write keys under app/")
@@ -210,6 +217,7 @@ func TestGrantsForSettingsAreAddedAndReplacedLikeOthers(t *testing.T) {
 }
 
 func TestNoCopyRevivesAnOffer(t *testing.T) {
+	slot.Parallel(t)
 	r := newSettingRig(t)
 	offer := configrecord.OfferKey("app/k")
 	r.run("", "put _muster/configured kept", 0)

@@ -12,11 +12,13 @@ import (
 
 	"github.com/musterhq/muster/internal/process/config"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestMain(m *testing.M) {
 	program.HideProfiles()
 	program.UndoNohup()
+	slot.LiftLimit()
 	goleak.VerifyTestMain(m)
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // isolateMember restarts m where its peers cannot reach it, and waits until it answers a client
@@ -26,7 +27,7 @@ func isolateMember(t *testing.T, m *cluster.Server, flags ...string) {
 
 // A member that is cut off has not learned of the login that the others granted.
 func TestAMemberThatIsCutOffAnswersAUserWithAPassword(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := cluster.Start(t, 3, "--bcrypt-cost", "4")
 	run := func(endpoint, args string) (int, string) {
 		out := newScreen()
@@ -56,7 +57,7 @@ func TestAMemberThatIsCutOffAnswersAUserWithAPassword(t *testing.T) {
 }
 
 func TestAMemberThatIsCutOffCanBeReplaced(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := cluster.Start(t, 3)
 	old := c.Members[2]
 	isolateMember(t, old)

@@ -6,11 +6,12 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
 func TestDelSparesMustersOwnKeys(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 1, "--unsafe-no-fsync")
 	r := &syncRig{T: t, endpoint: cluster.Endpoints()[0], client: cluster.Client(), asMuster: true}
 	fill := func() int64 { return r.put("v", "/a", "/muster", "/muster/x", "/muster0", "z") }
@@ -67,7 +68,7 @@ func TestDelSparesMustersOwnKeys(t *testing.T) {
 }
 
 func TestDelSparesKeysThatWereProbablyNotMeant(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 1, "--unsafe-no-fsync", "--bcrypt-cost=4")
 	r := &syncRig{T: t, endpoint: cluster.Endpoints()[0], client: cluster.Client(), asMuster: true}
 

@@ -8,10 +8,11 @@ import (
 	"github.com/musterhq/muster/cmd/internal/inspect"
 	"github.com/musterhq/muster/internal/diagnosis/problem"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestDoctorCountsTheCriticalProblemsThatTheUserMayNotSee(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	f := newRegistryFixture(t)
 	f.add("payroll", "h1", registry.StatusCritical)
 	f.enableUsers()

@@ -10,14 +10,16 @@ import (
 	"github.com/musterhq/muster/cmd/internal/inspect"
 	corewatch "github.com/musterhq/muster/core/watch"
 	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestDoctorReportsAMemberThatRefusesItForMemory(t *testing.T) {
+	slot.Parallel(t)
 	for reason, want := range map[error]bool{
 		budget.ErrNoMemory: true, corewatch.ErrNoRoom: true, rpctypes.ErrTooManyRequests: false,
 	} {
 		t.Run(reason.Error(), func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			all, serve := newFakeMembers(t)
 			all[1].httpCode, all[1].metrics = http.StatusTooManyRequests, reason.Error()
 			serve()

@@ -12,12 +12,13 @@ import (
 	"github.com/musterhq/muster/internal/diagnosis/problem"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
 func TestDoctorListsServiceProblemsAndFailsOnlyIfAsked(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 1, "--unsafe-no-fsync")
 	in := registry.Instance{
 		NS: "default", Svc: "web", ID: "a", Endpoints: []registry.Endpoint{{Addr: "127.0.0.1", Port: 80}},
@@ -50,7 +51,7 @@ func TestDoctorListsServiceProblemsAndFailsOnlyIfAsked(t *testing.T) {
 }
 
 func TestDoctorFailsWithServicesFlagIfItCannotCheckThem(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	p, serve := newFakeMembers(t)
 	serve()
 	var out, errOut strings.Builder

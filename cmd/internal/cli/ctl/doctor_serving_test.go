@@ -15,10 +15,11 @@ import (
 
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestDoctorVouchesOnlyForWhatItHasSeen(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	const well, incomplete = "All is well", "No problem was found, but the check was incomplete.\n"
 	const stuck, behind = "m3 is running, but does not serve", incomplete + "m3 is catching up"
 	broken := status.Error(codes.FailedPrecondition, "it is broken")
@@ -114,7 +115,7 @@ func awaitDoctor(t *testing.T, endpoints, text string, present bool) (said strin
 }
 
 func TestDoctorReportsCheckpointsWhileTheyFail(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := cluster.Start(t, 1, "--snapshot-count=2", "--unsafe-no-fsync").Members[0]
 	dir := filepath.Join(m.Dir, datadir.Checkpoints)
 	if err := os.Rename(dir, dir+".aside"); err != nil {
@@ -129,7 +130,7 @@ func TestDoctorReportsCheckpointsWhileTheyFail(t *testing.T) {
 }
 
 func TestDoctorChoosesNeitherOfTwoClusters(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := cluster.Start(t, 3, "--unsafe-no-fsync")
 	recovered, old, last := c.Members[0], c.Members[1], c.Members[2]
 	for _, m := range c.Members {

@@ -25,6 +25,7 @@ import (
 	"github.com/musterhq/muster/internal/diagnosis/doctor"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/registry/linkstate"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // A fakeMember serves scripted responses to doctor's requests on one loopback port.
@@ -173,7 +174,7 @@ func newFakeMembers(t *testing.T) (all []*fakeMember, serve func()) {
 }
 
 func TestDoctorReportsMemberProblems(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	refused := status.Error(codes.FailedPrecondition, "it is broken")
 	const fullDisk = "muster_disk_free_bytes 1\nmuster_disk_size_bytes 1000\n"
 	const slow = 1500 * time.Millisecond
@@ -274,7 +275,7 @@ func TestDoctorReportsMemberProblems(t *testing.T) {
 }
 
 func TestDoctorWaitsBrieflyForAnEndpointThatIsCutOff(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	p, serve := newFakeMembers(t)
 	p[0].leader = 0
 	p[0].metrics = "etcd_network_active_peers{Local=\"1\",Remote=\"2\"} 0\n"
@@ -295,6 +296,7 @@ func TestDoctorWaitsBrieflyForAnEndpointThatIsCutOff(t *testing.T) {
 }
 
 func TestDoctorFailsWithoutMemberList(t *testing.T) {
+	slot.Parallel(t)
 	p, serve := newFakeMembers(t)
 	p[0].listErr = status.Error(codes.FailedPrecondition, "it is broken")
 	serve()
@@ -305,7 +307,7 @@ func TestDoctorFailsWithoutMemberList(t *testing.T) {
 }
 
 func TestDoctorInspectsUntrustedCertificates(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	s := httptest.NewTLSServer(http.NotFoundHandler())
 	defer s.Close()
 	got := fetchCertificates(t.Context(), []string{"http://" + s.Listener.Addr().String(), "%", s.URL})

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -80,7 +81,7 @@ func (f registryFixture) expectWarnings(args string, services ...string) {
 }
 
 func TestDrainsWarnOfServicesLeftWithoutAHealthyInstance(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	const passing, warning, critical = registry.StatusPassing, registry.StatusWarning, registry.StatusCritical
 	f := newRegistryFixture(t)
 	for service, instances := range map[string]map[string]registry.Status{
@@ -115,7 +116,7 @@ func TestDrainsWarnOfServicesLeftWithoutAHealthyInstance(t *testing.T) {
 }
 
 func TestHostDrainNamesTheOtherNodesAtItsAddress(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	f := newRegistryFixture(t)
 	for node, addr := range map[string]string{
 		"h1": "10.0.0.1", "h1-web": "10.0.0.1", "h2": "10.0.0.2", "demo1": "127.0.0.1", "demo2": "127.0.0.1",
@@ -149,7 +150,7 @@ func TestHostDrainNamesTheOtherNodesAtItsAddress(t *testing.T) {
 }
 
 func TestDrainWarnsOnlyOfServicesThatTheUserMayRead(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	f := newRegistryFixture(t)
 	f.add("web", "h1", registry.StatusPassing)
 	f.add("db", "h1", registry.StatusPassing)
@@ -172,7 +173,7 @@ func (c *keyCounter) Get(ctx context.Context, key string, opts ...sdk.Option) (s
 }
 
 func TestDrainWarningReadsOnlyItsService(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	f := newRegistryFixture(t)
 	for _, service := range []string{"web", "web2", "web.shop", "db"} {
 		f.add(service, "h1", registry.StatusPassing)
@@ -204,7 +205,7 @@ func (s *gatedStore) Get(ctx context.Context, key string, opts ...sdk.Option) (s
 }
 
 func TestDrainWarningReadsServicesAtOnceAndWarnsInOrder(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	f := newRegistryFixture(t)
 	var refs []registry.Ref
 	var got, want strings.Builder
@@ -224,7 +225,7 @@ func TestDrainWarningReadsServicesAtOnceAndWarnsInOrder(t *testing.T) {
 }
 
 func TestStoppedInstanceIsDrainedAgainByCommandAndOverHTTP(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	f := newRegistryFixture(t)
 	f.add("db", "h1", registry.StatusPassing)
 	f.run("service drain db/h1 --for 1m", 0)

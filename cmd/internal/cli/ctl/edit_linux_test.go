@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/keyspace"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // edit runs "ctl edit" with an editor that runs script, in which $1 is the file and ctl is a
@@ -36,7 +37,7 @@ func (s shell) edit(args, script string) (_ shellResult, kept string) {
 }
 
 func TestEditStoresOrKeepsWhatWasSaved(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	sh := newShell(t)
 	const save = `echo new > "$1"; `
 	for _, c := range []struct {
@@ -98,7 +99,7 @@ func TestEditStoresOrKeepsWhatWasSaved(t *testing.T) {
 }
 
 func TestEditKeepsOnlyValidConsulFlags(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	sh := newShell(t)
 	const flags = keyspace.ConsulFlags + "k"
 	isValid := func() bool {
@@ -118,7 +119,7 @@ func TestEditKeepsOnlyValidConsulFlags(t *testing.T) {
 }
 
 func TestEditOpensNoEditorForAReadOnlyKey(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	sh := newShell(t)
 	for _, args := range []string{
 		"put k old", "user add root:pw", "user add ann:pw", "role add r", "role grant-permission r read k",

@@ -6,10 +6,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
 func TestSnapshotHashMatchesMember(t *testing.T) {
+	slot.Parallel(t)
 	endpoint := mustertest.Start(t, 1).Endpoints()[0]
 	file := filepath.Join(t.TempDir(), "saved.db")
 	run := func(args ...string) string {

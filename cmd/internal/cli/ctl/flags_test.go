@@ -25,6 +25,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/cmd/internal/support/help"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // runToEnd runs a command and returns its outcome.
@@ -156,6 +157,7 @@ func TestUnknownVariablesAreReported(t *testing.T) {
 }
 
 func TestCredentialsComeFromFlagsOrPrompt(t *testing.T) {
+	slot.Parallel(t)
 	addr := echo(t)
 	for _, c := range []struct {
 		flags, stdin, token string
@@ -182,6 +184,7 @@ func TestCredentialsComeFromFlagsOrPrompt(t *testing.T) {
 }
 
 func TestTLSTrustsOnlyConfiguredCAs(t *testing.T) {
+	// This test is serial, because a handshake must end within 500 ms.
 	dir := t.TempDir()
 	certFile, keyFile := selfSigned(t, dir)
 	pair, err := tls.LoadX509KeyPair(certFile, keyFile)
@@ -252,7 +255,7 @@ func selfSigned(t *testing.T, dir string) (certFile, keyFile string) {
 }
 
 func TestUnreachableServerErrorHasAddressAndCause(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	// The timeout is long enough for at least one refused connection on a busy machine. The command
 	// always runs until the timeout.
 	o := runToEnd(t, "", "get", "k", "--endpoints", "127.0.0.1:1", "--command-timeout", "3s")
@@ -267,6 +270,7 @@ func TestUnreachableServerErrorHasAddressAndCause(t *testing.T) {
 }
 
 func TestARequestOverTheLimitIsNotSent(t *testing.T) {
+	slot.Parallel(t)
 	o := runToEnd(t, strings.Repeat("x", 2000), "put", "k", "--endpoints", echo(t), "--max-request-bytes", "1000")
 	if o.code != exitError || !strings.Contains(o.stderr, "larger than max") {
 		t.Errorf("put: %+v", o)

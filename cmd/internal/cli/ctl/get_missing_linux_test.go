@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -74,7 +75,7 @@ func (s shell) typed(args string) shellResult {
 }
 
 func TestGetReportsAMissingKeyOnlyInInteractiveUse(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	sh := newShell(t)
 	prepare := func(commands ...string) {
 		t.Helper()

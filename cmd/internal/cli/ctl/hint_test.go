@@ -11,10 +11,12 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/core/transport"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
 func TestHintDependsOnMemberResponse(t *testing.T) {
+	// This test is serial, because the server must answer within a second.
 	for _, c := range []struct {
 		args, line, hint string
 		answer           error
@@ -33,6 +35,7 @@ func TestHintDependsOnMemberResponse(t *testing.T) {
 }
 
 func TestHintRecognizesPeerPort(t *testing.T) {
+	// This test is serial, because the server must answer within a second.
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -60,6 +63,7 @@ func TestCoordinationNeedsAName(t *testing.T) {
 }
 
 func TestShortPasswordIsAcceptedWithWarning(t *testing.T) {
+	slot.Parallel(t)
 	addr := echo(t)
 	for password, warned := range map[string]bool{"1234567": true, "12345678": false} {
 		o := runToEnd(t, password+"\n"+password+"\n", "--endpoints", addr, "user", "add", "anne")
@@ -101,6 +105,7 @@ func TestAPasswordInAnotherEncodingIsRefused(t *testing.T) {
 }
 
 func TestALoginWithAnEmptyPasswordNamesTheVariable(t *testing.T) {
+	slot.Parallel(t)
 	addr := echo(t, grpc.UnaryInterceptor(func(context.Context, any, *grpc.UnaryServerInfo, grpc.UnaryHandler) (any, error) {
 		return nil, rpctypes.ErrGRPCAuthFailed
 	}))

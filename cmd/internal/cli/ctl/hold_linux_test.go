@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -53,6 +54,7 @@ func (r holdRig) explains(args, want string) {
 }
 
 func TestExplainShowsHowARunEnded(t *testing.T) {
+	slot.Parallel(t)
 	member := mustertest.Start(t, 1).Endpoints()[0]
 	for name, test := range map[string]func(holdRig){
 		"each recipe records the exit code, and leaves no key": func(r holdRig) {
@@ -123,14 +125,14 @@ func TestExplainShowsHowARunEnded(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			test(holdRig{jobRig{t, member}})
 		})
 	}
 }
 
 func TestARunIsExplainedTrulyAfterAnyCompaction(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	r := holdRig{jobRig{t, mustertest.Start(t, 1, "--bcrypt-cost=4").Endpoints()[0]}}
 	for _, command := range []string{
 		"user add root:pw", "user grant-role root root", "user add cron:pw", "role add cron",
@@ -149,7 +151,7 @@ func TestARunIsExplainedTrulyAfterAnyCompaction(t *testing.T) {
 }
 
 func TestTimeoutLimitsOnlyTheWait(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := mustertest.Start(t, 1)
 	r := holdRig{jobRig{t, c.Endpoints()[0]}}
 	for _, command := range []string{"lock a", "elect b host", "semaphore c --permits 1"} {
@@ -180,7 +182,7 @@ func TestTimeoutLimitsOnlyTheWait(t *testing.T) {
 }
 
 func TestTimeoutLimitsTheCampaignAfterALoss(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	r := holdRig{jobRig{t, mustertest.Start(t, 1).Endpoints()[0]}}
 	first := r.start("elect primary first --timeout 200ms", `echo $ETCD_LOCK_KEY ready; exec sleep 600`)
 	first.awaitOutput("ready")
@@ -197,7 +199,7 @@ func TestTimeoutLimitsTheCampaignAfterALoss(t *testing.T) {
 }
 
 func TestTimeoutDoesNotReportAnOutageAsATakenLock(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := mustertest.Start(t, 1)
 	r := holdRig{jobRig{t, c.Endpoints()[0]}}
 	holder := r.start("lock a --ttl 3", quitter)
@@ -217,7 +219,7 @@ func TestTimeoutDoesNotReportAnOutageAsATakenLock(t *testing.T) {
 
 // After its limit, a waiter must not wait for a frozen member once for each request of its clean-up.
 func TestTimeoutGivesUpOnAFrozenMember(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := mustertest.Start(t, 1)
 	r := holdRig{jobRig{t, c.Endpoints()[0]}}
 	holder := r.start("lock a --ttl 60", quitter)

@@ -5,10 +5,12 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestListsFollowEveryPage(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	// The names are "a", and "b" followed by an escape character.
 	endpoint := serveHTTP(t, func(w http.ResponseWriter, q *http.Request) {
 		entry, next := `{"name": "Yhs="}`, ""

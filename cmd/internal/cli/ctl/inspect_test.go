@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/cmd/internal/inspect"
 	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -23,7 +24,7 @@ func serveHTTP(t *testing.T, h http.HandlerFunc) string {
 }
 
 func TestInspectorDoesNotWaitForAFrozenEndpoint(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	frozen := serveHTTP(t, func(_ http.ResponseWriter, q *http.Request) { <-q.Context().Done() })
 	outdated := serveHTTP(t, http.NotFound)
 	healthy := serveHTTP(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"rev": 7, "quorum": true}`) })
@@ -41,7 +42,7 @@ func TestInspectorDoesNotWaitForAFrozenEndpoint(t *testing.T) {
 }
 
 func TestInspectorPrefersAQuorum(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	probed := make(chan struct{}, 8)
 	isolated := serveHTTP(t, func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprint(w, `{"quorum": false}`)
@@ -65,7 +66,7 @@ func TestInspectorPrefersAQuorum(t *testing.T) {
 }
 
 func TestInspectorNamesARefusedCertificate(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	reason := fmt.Errorf("%w: client:anne was revoked", authn.ErrCertificate)
 	endpoint := serveHTTP(t, func(w http.ResponseWriter, _ *http.Request) {
 		httpx.WriteJSON(w, http.StatusUnauthorized, inspect.Unauthorized(reason))

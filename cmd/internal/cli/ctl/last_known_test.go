@@ -7,11 +7,12 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
 func TestNodesAndServicesWithoutAQuorum(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 2, "--bcrypt-cost=4")
 	run := func(args ...string) (code int, stdout, stderr string) {
 		out, errOut := newScreen(), newScreen()

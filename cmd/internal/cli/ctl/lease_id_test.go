@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestALeaseIDIsDecimalOnlyIfItCannotBeHexadecimal(t *testing.T) {
@@ -24,7 +25,7 @@ func TestALeaseIDIsDecimalOnlyIfItCannotBeHexadecimal(t *testing.T) {
 }
 
 func TestEveryCommandTakesADecimalLeaseID(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	endpoint := cluster.Start(t, 1).Members[0].Client
 	run := func(stdin, want string, args ...string) string {
 		t.Helper()

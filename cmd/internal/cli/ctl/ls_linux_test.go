@@ -4,10 +4,12 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestKeysOnATerminal(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	sh := newShell(t)
 	for _, args := range []string{"put /app/db/host db1", `put $'/app/\e[2J' $'\e[2J'`, "put /app/empty ''"} {
 		if r := sh.piped(args); r.code != 0 {

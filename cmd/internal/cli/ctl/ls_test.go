@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/cmd/internal/inspect"
 	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -40,7 +41,7 @@ func ctlAt(t *testing.T, endpoint string) func(line string) outcome {
 var printedTime = regexp.MustCompile(`\d{4}-\d\d-\d\dT[\d:.]+Z`)
 
 func TestLsListsOneLevel(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 1)
 	putAll(t, cluster, "/app", "/app-old/a", "/app/", "/app//x", "/app/db/host", "/app/db/r/1", "/app/limit", "/apple",
 		"bin/\x1b[2J\n", "bin/\xff\xff/a", "\x00", "\xff/a")
@@ -101,7 +102,7 @@ func TestLsListsOneLevel(t *testing.T) {
 }
 
 func TestLsAndCompletionShowOnlyWhatTheUserMayRead(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 1, "--bcrypt-cost=4")
 	putAll(t, cluster, "/app/db/host", "/app/secret", "/other/a")
 	ctl := ctlAt(t, cluster.Endpoints()[0])
@@ -132,7 +133,7 @@ func TestLsAndCompletionShowOnlyWhatTheUserMayRead(t *testing.T) {
 }
 
 func TestGetRawWritesOnlyTheValue(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 1)
 	ctl := ctlAt(t, cluster.Endpoints()[0])
 	for _, value := range []string{"\x00\xff\x1b\r\n", "line\n", "", "word"} {

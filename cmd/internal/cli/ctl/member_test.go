@@ -15,6 +15,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/files/vfs"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -27,6 +28,7 @@ func runAgainst(t *testing.T, endpoint string, args ...string) (code int, out, e
 }
 
 func TestMemberCommandsMatchEtcdctl(t *testing.T) {
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 1)
 	endpoint := cluster.Endpoints()[0]
 	code, out, errOut := runAgainst(t, endpoint, "member", "add", "m1", "--peer-urls=http://127.0.0.1:1,http://127.0.0.1:2", "--learner")
@@ -75,6 +77,7 @@ func TestMemberCommandsMatchEtcdctl(t *testing.T) {
 
 // Operators often run move-leader precisely because a member is down.
 func TestMoveLeaderSkipsUnreachableEndpoints(t *testing.T) {
+	slot.Parallel(t)
 	live := strings.TrimPrefix(mustertest.Start(t, 1).Endpoints()[0], "http://")
 	_, out, _ := runAgainst(t, live, "member", "list")
 	id, _, _ := strings.Cut(out, ",")
@@ -96,6 +99,7 @@ func TestMoveLeaderSkipsUnreachableEndpoints(t *testing.T) {
 }
 
 func TestSnapshotIsSavedDescribedAndRestored(t *testing.T) {
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 1)
 	endpoint := cluster.Endpoints()[0]
 	if code, _, errOut := runAgainst(t, endpoint, "put", "k", strings.Repeat("v", 100_000)); code != 0 {

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/base/retry"
 	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -22,7 +23,7 @@ type mirrorRig struct {
 }
 
 func newMirrorRig(t *testing.T) *mirrorRig {
-	t.Parallel()
+	slot.Parallel(t)
 	from, to := mustertest.Start(t, 1, "--unsafe-no-fsync"), mustertest.Start(t, 1, "--unsafe-no-fsync")
 	return &mirrorRig{T: t, from: from, to: to, source: from.Client(), dest: to.Client()}
 }

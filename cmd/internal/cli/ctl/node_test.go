@@ -7,11 +7,13 @@ import (
 
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
 func TestHostsAreListedShownAndForgotten(t *testing.T) {
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 1, "--bcrypt-cost=4")
 	ctx, c := t.Context(), cluster.Client()
 	expect := func(args string, wantCode int, want ...string) string {

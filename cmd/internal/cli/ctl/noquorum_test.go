@@ -14,6 +14,7 @@ import (
 )
 
 func TestHintExplainsLostQuorum(t *testing.T) {
+	// This test is serial, because the member must answer within a second.
 	cluster := mustertest.Start(t, 2)
 	endpoint, client := cluster.Endpoints()[0], cluster.Client()
 	conn, err := client.ConnTo(endpoint)

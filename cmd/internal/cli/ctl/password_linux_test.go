@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestPasswordPromptOnTerminal(t *testing.T) {
@@ -27,6 +28,7 @@ func TestPasswordPromptOnTerminal(t *testing.T) {
 		}
 		os.Exit(0)
 	}
+	slot.Parallel(t)
 	for name, c := range map[string]struct{ keys, want string }{
 		"Enter":   {"a\tb\r", `"a\tb" <nil>`},
 		"editing": {"x\x15a bc \x17dé\x7fe\r", `"a de" <nil>`},

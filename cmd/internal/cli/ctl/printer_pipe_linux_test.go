@@ -16,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/poll"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
@@ -155,6 +156,7 @@ func (p pipedRun) wantExit(code int) {
 const exitBrokenPipe = 128 + int(syscall.SIGPIPE)
 
 func TestOnlyWhatAPipesReaderHasTakenIsAcknowledged(t *testing.T) {
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 1)
 	large := strings.Repeat("x", 100<<10) // more than a pipe holds
 	both := map[string]func(pipeRig){
@@ -226,7 +228,7 @@ func TestOnlyWhatAPipesReaderHasTakenIsAcknowledged(t *testing.T) {
 				n++
 				rig := pipeRig{client: cluster.Client(), name: fmt.Sprint("piped", n), kind: kind}
 				t.Run(kind+"/"+name, func(t *testing.T) {
-					t.Parallel()
+					slot.Parallel(t)
 					rig.jobRig = jobRig{t, cluster.Endpoints()[0]}
 					test(rig)
 				})
@@ -338,6 +340,7 @@ func testMoveBehindPipe(r pipeRig) {
 
 // This test compacts the store, so it has its own.
 func TestAGapIsSavedWithoutAPipesReader(t *testing.T) {
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 1)
 	r := pipeRig{jobRig{t, cluster.Endpoints()[0]}, cluster.Client(), "news", "topic", false}
 	r.add("a", "b", "c")

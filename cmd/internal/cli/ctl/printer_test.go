@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func printed(t *testing.T, format string, r result) string {
@@ -256,6 +257,7 @@ func TestKeysAndValuesAreRawUnlessATerminalShowsThem(t *testing.T) {
 }
 
 func TestAnErrorIsOneLineOfText(t *testing.T) {
+	slot.Parallel(t)
 	addr := echo(t, grpc.UnaryInterceptor(func(context.Context, any, *grpc.UnaryServerInfo, grpc.UnaryHandler) (any, error) {
 		return nil, status.Error(codes.FailedPrecondition, "x\x1b[2J\nError: y\u202e")
 	}))

@@ -10,10 +10,12 @@ import (
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
 func TestAQueueIsSteeredFromTheShell(t *testing.T) {
+	slot.Parallel(t)
 	endpoint := mustertest.Start(t, 1).Endpoints()[0]
 	// want runs a command, and checks its exit code and that a regular expression matches its output.
 	want := func(t *testing.T, code int, pattern, args string, more ...string) string {

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -26,6 +27,19 @@ func TestQueueAndTopicFromTheShell(t *testing.T) {
 		code := r.wait()
 		return r.out.String() + r.err.String(), code
 	}
+
+	t.Run("a command does not inherit the variables of another item", func(t *testing.T) {
+		t.Setenv("MUSTER_ITEM", "outer")
+		t.Setenv("MUSTER_LOCK_TOKEN", "0.7") // unlike MUSTER_ITEM, this variable must be inherited
+		run("a\x00b", "queue", "put", "nested")
+		out, code := run("", "queue", "take", "nested", "--", "sh", "-c", `echo "[$MUSTER_ITEM] $MUSTER_LOCK_TOKEN"`)
+		if code != 0 || out != "[] 0.7\n" {
+			t.Errorf("exit code %d, output %q", code, out)
+		}
+	})
+
+	// The subtest above sets variables, which affects the whole process.
+	slot.Parallel(t)
 
 	t.Run("a failed command requeues the item and sets the exit code", func(t *testing.T) {
 		run("", "queue", "put", "q", "hello", "world")
@@ -72,15 +86,6 @@ func TestQueueAndTopicFromTheShell(t *testing.T) {
 			if prompt := name == "once"; (out == "a\n") != prompt || strings.Contains(delayed, id) == prompt {
 				t.Errorf("%s: got %q, and the delayed items are %q", name, out, delayed)
 			}
-		}
-	})
-
-	t.Run("a command does not inherit the variables of another item", func(t *testing.T) {
-		t.Setenv("MUSTER_ITEM", "outer")
-		t.Setenv("MUSTER_LOCK_TOKEN", "0.7") // unlike MUSTER_ITEM, this variable must be inherited
-		run("a\x00b", "queue", "put", "nested")
-		if out, code := run("", "queue", "take", "nested", "--", "sh", "-c", `echo "[$MUSTER_ITEM] $MUSTER_LOCK_TOKEN"`); code != 0 || out != "[] 0.7\n" {
-			t.Errorf("exit code %d, output %q", code, out)
 		}
 	})
 

@@ -8,11 +8,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
 func TestQuotasAreSetEnforcedListedAndRemoved(t *testing.T) {
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 1, "--initial-auto-compaction-retention=0")
 	endpoint := cluster.Endpoints()[0]
 	expect := func(args string, wantCode int, want string) string {
@@ -85,6 +87,7 @@ func TestQuotasAreSetEnforcedListedAndRemoved(t *testing.T) {
 }
 
 func TestScrapeNamesOnlyTheQuotasThatItMayList(t *testing.T) {
+	slot.Parallel(t)
 	r := newSettingRig(t)
 	for _, command := range []string{
 		"quota set /acme/ --keys 1", "quota set /mine/ --keys 2", "quota set /zeta/ --keys 3", "put /acme/full x",

@@ -3,9 +3,12 @@ package ctl
 import (
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestRoleAddSaysWhatItDid(t *testing.T) {
+	slot.Parallel(t)
 	r := newSettingRig(t)
 	r.run("", "role add shop --for app", 0, "Role shop created")
 	r.run("", "role add shop --for app", 0, "Role shop unchanged")
@@ -25,6 +28,7 @@ func TestRoleAddSaysWhatItDid(t *testing.T) {
 }
 
 func TestRoleAddNeitherWithdrawsNorWidensAHeldRole(t *testing.T) {
+	slot.Parallel(t)
 	r := newSettingRig(t)
 	r.run("", "user add ann:pw", 0)
 	rights := func(role string) string {

@@ -11,10 +11,12 @@ import (
 
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
 func TestRoutineOperations(t *testing.T) {
+	slot.Parallel(t)
 	member := mustertest.Start(t, 1).Endpoints()[0]
 	for name, test := range map[string]func(jobRig){
 		"only an unsignalled job completes its item": testStoppedWorkers,
@@ -120,7 +122,7 @@ func TestRoutineOperations(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			test(jobRig{t, member})
 		})
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -128,22 +129,6 @@ func TestWithAServer(t *testing.T) {
 		}
 	}
 
-	t.Run("an interrupted lock is free and its lease revoked", func(t *testing.T) {
-		holder := start(t, endpoint, empty, "lock", "l1")
-		holder.awaitOutput("l1/")
-		waiter := start(t, endpoint, empty, "lock", "l1")
-		awaitKeys(t, client, "l1/", 2)
-		waiter.interrupt()
-		if code := waiter.wait(); code != exitError || !strings.Contains(waiter.err.String(), "Error: context canceled\n") {
-			t.Errorf("the waiter exits %d with %q", code, waiter.err)
-		}
-		holder.interrupt()
-		if code := holder.wait(); code != 0 {
-			t.Errorf("the holder exits %d with %q; want 0", code, holder.err)
-		}
-		nothingLeft(t, "l1/")
-	})
-
 	t.Run("lock runs a command with its key and rising revision and returns its exit code", func(t *testing.T) {
 		// Set the variables as if the test ran inside another lock's command.
 		for _, outer := range []string{"ETCD_LOCK_KEY", "ETCD_LOCK_REV", "MUSTER_LOCK_TOKEN"} {
@@ -165,6 +150,42 @@ func TestWithAServer(t *testing.T) {
 			last = rev
 		}
 		nothingLeft(t, "l2/")
+	})
+
+	t.Run("a signal ends a watch with exit code 128 plus the signal", func(t *testing.T) {
+		put(t, "w0", "1")
+		r := start(t, endpoint, empty, "watch", "w0", "--rev", "1")
+		r.awaitOutput("PUT\nw0\n1\n")
+		self, err := os.FindProcess(os.Getpid())
+		if err == nil {
+			err = self.Signal(syscall.SIGTERM)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if code := r.wait(); code != 143 || r.err.String() != "" {
+			t.Errorf("exit code %d with %q; want 143 and no output", code, r.err)
+		}
+	})
+
+	// The subtests above set variables and send a signal, which affects the whole process.
+	slot.Parallel(t)
+
+	t.Run("an interrupted lock is free and its lease revoked", func(t *testing.T) {
+		holder := start(t, endpoint, empty, "lock", "l1")
+		holder.awaitOutput("l1/")
+		waiter := start(t, endpoint, empty, "lock", "l1")
+		awaitKeys(t, client, "l1/", 2)
+		waiter.interrupt()
+		code := waiter.wait()
+		if code != exitError || !strings.Contains(waiter.err.String(), "Error: context canceled\n") {
+			t.Errorf("the waiter exits %d with %q", code, waiter.err)
+		}
+		holder.interrupt()
+		if code := holder.wait(); code != 0 {
+			t.Errorf("the holder exits %d with %q; want 0", code, holder.err)
+		}
+		nothingLeft(t, "l1/")
 	})
 
 	t.Run("lock stops its command when the key is deleted", func(t *testing.T) {
@@ -255,22 +276,6 @@ func TestWithAServer(t *testing.T) {
 	})
 
 	t.Run("services show the effective status of instances", func(t *testing.T) { testServices(t, client, endpoint) })
-
-	t.Run("a signal ends a watch with exit code 128 plus the signal", func(t *testing.T) {
-		put(t, "w0", "1")
-		r := start(t, endpoint, empty, "watch", "w0", "--rev", "1")
-		r.awaitOutput("PUT\nw0\n1\n")
-		self, err := os.FindProcess(os.Getpid())
-		if err == nil {
-			err = self.Signal(syscall.SIGTERM)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		if code := r.wait(); code != 143 || r.err.String() != "" {
-			t.Errorf("exit code %d with %q; want 143 and no output", code, r.err)
-		}
-	})
 
 	t.Run("a watch resumes after a restart without gaps or duplicates", func(t *testing.T) {
 		r := start(t, endpoint, empty, "watch", "w1", "--rev", "1")

@@ -8,11 +8,13 @@ import (
 
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
 func TestServiceListRevealsSuspectAndVanishedEntries(t *testing.T) {
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 1, "--bcrypt-cost=4")
 	ctx, c := t.Context(), cluster.Client()
 	run := func(args string) string {
@@ -61,6 +63,7 @@ func TestServiceListRevealsSuspectAndVanishedEntries(t *testing.T) {
 }
 
 func TestServiceListAppliesOutagesAndMinimums(t *testing.T) {
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 1, "--unsafe-no-fsync")
 	expect := func(args, want string) {
 		t.Helper()

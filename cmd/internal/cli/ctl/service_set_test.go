@@ -6,10 +6,11 @@ import (
 
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestServiceSetKeepsTheOtherMetadata(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	f := newRegistryFixture(t)
 	for _, step := range []struct{ flags, want string }{
 		{"--meta team=shop", "map[team:shop]"},

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -44,6 +45,7 @@ func olderFile(t *testing.T) string {
 }
 
 func TestSnapshotWithoutAQuorumNeedsTheFlagThatTheErrorNames(t *testing.T) {
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 2)
 	endpoint, rescued := cluster.Endpoints()[0], filepath.Join(t.TempDir(), "rescued.db")
 	if code, _, errOut := runAgainst(t, endpoint, "put", "order", "acknowledged"); code != 0 {
@@ -69,6 +71,7 @@ func TestSnapshotWithoutAQuorumNeedsTheFlagThatTheErrorNames(t *testing.T) {
 }
 
 func TestSnapshotWithoutAQuorumSaysThatAPasswordCannotRescue(t *testing.T) {
+	// This test is serial, because the member must notice the lost quorum before the login times out.
 	cluster := mustertest.Start(t, 2)
 	endpoint := cluster.Endpoints()[0]
 	for _, command := range []string{"user add root:secret", "user grant-role root root", "auth enable"} {
@@ -110,6 +113,7 @@ func (p splitProxy) Snapshot(r *pb.SnapshotRequest, s grpc.ServerStreamingServer
 }
 
 func TestSnapshotThroughAProxyMustReachTheConfirmedRevision(t *testing.T) {
+	slot.Parallel(t)
 	current, stale := mustertest.Start(t, 1), mustertest.Start(t, 1)
 	proxy, server := splitProxy{reads: current.Client().Conn(), snapshots: stale.Client().Conn()}, grpc.NewServer()
 	pb.RegisterKVServer(server, proxy)

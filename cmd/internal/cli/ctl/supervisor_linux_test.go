@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -76,6 +77,7 @@ func TestJobs(t *testing.T) {
 	if os.Getenv("CTL_TEST_PROCESS") != "" {
 		os.Exit(execute(t.Context(), flag.Args(), os.Stdin, os.Stdout, os.Stderr))
 	}
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 1)
 	const detached = `setsid sh -c 'trap "" TERM; echo $$ ready; exec sleep 600 >&- 2>&-' & `
 	for name, test := range map[string]func(jobRig){
@@ -186,7 +188,7 @@ func TestJobs(t *testing.T) {
 		"Ctrl-C arrives once":                     testCtrlCArrivesOnce,
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			test(jobRig{t, cluster.Endpoints()[0]})
 		})
 	}

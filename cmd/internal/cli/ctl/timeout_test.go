@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -59,7 +60,7 @@ func numbered(format string, n int) (words []string) {
 }
 
 func TestCommandTimeoutLimitsEachRequest(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 1, "--unsafe-no-fsync")
 	endpoint, client := cluster.Endpoints()[0], cluster.Client()
 	run := func(through, command string, args []string) *running {

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestALinksRoleIsShownWithItsEarlierGrants(t *testing.T) {
@@ -60,6 +61,7 @@ func TestServicesAreNamedAsUsersWriteThem(t *testing.T) {
 }
 
 func TestBadEnrollmentArgumentsAreRejectedBeforeConnecting(t *testing.T) {
+	slot.Parallel(t)
 	addr := echo(t)
 	for line, want := range map[string]string{
 		"token create":                                      "needs --for",
@@ -100,12 +102,14 @@ func TestBadEnrollmentArgumentsAreRejectedBeforeConnecting(t *testing.T) {
 }
 
 func TestAServerWithoutEnrollmentIsRecognized(t *testing.T) {
+	slot.Parallel(t)
 	if o := runToEnd(t, "", "token", "list", "--endpoints", echo(t)); o.code != exitError || !strings.Contains(o.stderr, "does not support enrollment") {
 		t.Errorf("%+v", o)
 	}
 }
 
 func TestOnlyTokenCreationIsNotRepeatedAfterALostReply(t *testing.T) {
+	slot.Parallel(t)
 	for line, want := range map[string]int32{"pki lifetime": 2, "token create --for agent": 1} {
 		var calls atomic.Int32
 		addr := echo(t, grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {

@@ -4,10 +4,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
 func TestACursorIsMovedFromTheShell(t *testing.T) {
+	slot.Parallel(t)
 	endpoint := mustertest.Start(t, 1).Endpoints()[0]
 	for _, step := range []struct {
 		command string
@@ -38,6 +40,7 @@ func TestACursorIsMovedFromTheShell(t *testing.T) {
 }
 
 func TestASkipStopsAHungCommand(t *testing.T) {
+	slot.Parallel(t)
 	endpoint := mustertest.Start(t, 1).Endpoints()[0]
 	run := func(args ...string) *running {
 		return start(t, endpoint, strings.NewReader(""), append([]string{"topic"}, args...)...)

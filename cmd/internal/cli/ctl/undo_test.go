@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/files/blob"
 	"github.com/musterhq/muster/internal/identity/historyid"
 	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -96,7 +97,7 @@ func (r *syncRig) expectKeys(prefix, want string) {
 }
 
 func TestUndoExportAndImport(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 1, "--max-txn-ops=2", "--unsafe-no-fsync")
 	client := cluster.Client()
 	// The leader replicates its flags shortly after it starts to serve.

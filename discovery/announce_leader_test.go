@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/sdk"
 )
@@ -142,6 +143,7 @@ func TestDNSNeverListsTwoLeaders(t *testing.T) {
 		c := must.Have(sdk.Open(t.Context(), sdk.Config{Endpoints: args[:1]}))(t)
 		t.Fatal(lead(t.Context(), c, candidate(args[1], 1), must.Have(time.ParseDuration(args[2]))(t)))
 	}
+	slot.Parallel(t)
 
 	addr := cluster.FreeAddr(t)
 	server := cluster.Start(t, 1, "--dns-listen="+addr).Members[0]
@@ -200,7 +202,7 @@ func TestDNSNeverListsTwoLeaders(t *testing.T) {
 		},
 	} {
 		t.Run(svc, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			s := succession{t, server, c, svc}
 			before := must.Have(c.Get(t.Context(), svc))(t).Header.Revision
 			depose(s)

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -47,9 +48,10 @@ func findMember(t *testing.T, cluster *mustertest.Cluster, leader bool) int {
 }
 
 func TestRegistrationGetsPastAFrozenMember(t *testing.T) {
+	slot.Parallel(t)
 	for role, leader := range map[string]bool{"follower": false, "leader": true} {
 		t.Run(role, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			cluster := mustertest.Start(t, 3)
 			frozen := findMember(t, cluster, leader)
 			healthy := (frozen + 1) % 3

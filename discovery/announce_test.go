@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -41,6 +42,7 @@ func awaitRecord(
 }
 
 func TestAnnounceRestoresLostRecord(t *testing.T) {
+	slot.Parallel(t)
 	cluster := mustertest.Start(t, 1)
 	c := cluster.Client()
 	a, err := discovery.Announce(t.Context(), c, web(80), sdk.WithTTL(2*time.Second))
@@ -97,6 +99,7 @@ func TestAnnounceRestoresLostRecord(t *testing.T) {
 }
 
 func TestAnnounceFillsMissingAddressAndRejectsInvalidOne(t *testing.T) {
+	slot.Parallel(t)
 	c := mustertest.Start(t, 1).Client()
 	in := web(80)
 	in.Endpoints[0].Addr = "0.0.0.0"

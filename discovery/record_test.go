@@ -11,9 +11,13 @@ import (
 
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	slot.LiftLimit()
+	goleak.VerifyTestMain(m)
+}
 
 func TestEveryFieldOfAnInstanceReachesItsRecordAndReturns(t *testing.T) {
 	// These types lack MarshalJSON, so encoding/json copies their fields by name.

@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -41,7 +42,7 @@ func (l wildcardListener) Addr() net.Addr {
 }
 
 func TestServeRegistersItsListener(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	type endpoints = []discovery.Endpoint
 	secure, _ := tlsConfigs()
 	c := mustertest.Start(t, 1).Client()
@@ -94,10 +95,10 @@ func TestServeRejectsWhatItCannotServeSafely(t *testing.T) {
 // These clients never learn of the drain, as in an outage. A refused connection loses no request,
 // because a client can then try another instance.
 func TestServeAnswersOrRefusesEveryPOST(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for _, protocol := range []string{"HTTP/1.1", "HTTP/1.1 with TLS", "HTTP/2.0", "HTTP/2.0 with TLS"} {
 		t.Run(protocol, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				io.Copy(io.Discard, r.Body)
 			})}

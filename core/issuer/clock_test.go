@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // shiftClock puts m's clock ahead by d, and waits until the other members have outvoted it.
@@ -26,7 +27,7 @@ func (m *member) shiftClock(d time.Duration) {
 }
 
 func TestTokensExpireByTheMajorityOfTheClocks(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	const year = 365 * 24 * time.Hour
 	c := newCluster(t, 3)
 	leader := c.members[0]
@@ -67,7 +68,7 @@ func TestTokensExpireByTheMajorityOfTheClocks(t *testing.T) {
 }
 
 func TestCertificatesAreDatedByTheMajorityOfTheClocks(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := newCluster(t, 3)
 	m := c.members[0]
 	h := m.enrollHost("h")
@@ -100,7 +101,7 @@ func TestCertificatesAreDatedByTheMajorityOfTheClocks(t *testing.T) {
 }
 
 func TestASlowMemberThatKnowsOnlyAQuorumsClocksRefusesAnExpiredToken(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := newCluster(t, 3)
 	slow, right := c.members[0], c.members[1]
 	request := enroll.TokenRequest{Kind: enroll.Agent, Uses: 1, TTL: time.Millisecond}

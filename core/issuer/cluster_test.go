@@ -5,7 +5,6 @@ import (
 	"crypto"
 	"crypto/tls"
 	"errors"
-	"flag"
 	"fmt"
 	"log/slog"
 	"net"
@@ -34,12 +33,13 @@ import (
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/poll"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 const patience = time.Minute
 
 func TestMain(m *testing.M) {
-	flag.Set("test.parallel", "8") // the tests mostly wait for elections and timers
+	slot.LiftLimit()
 	m.Run()
 }
 

@@ -27,6 +27,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // send makes one request, with a certificate that claims to be root's.
@@ -64,7 +65,7 @@ func codeIn(r enroll.Response) enroll.Code {
 }
 
 func TestTheMemberChoosesWhatACertificateSays(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := newCluster(t, 1).members[0]
 	key, token, revision := must.Get(newKey()), m.token(enroll.Agent, "", 1), m.node.View().Auth.Revision
 	r := m.send(key, redeeming(token, "root"))
@@ -89,7 +90,7 @@ func TestTheMemberChoosesWhatACertificateSays(t *testing.T) {
 }
 
 func TestRefusalsAreClearAndLeaveNoLogEntry(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := newCluster(t, 1).members[0]
 	spent, revoked, valid := m.token(enroll.Agent, "", 1), m.token(enroll.Agent, "", 1), m.token(enroll.Agent, "", 1)
 	expired := must.Get(enroll.ParseToken(
@@ -155,7 +156,7 @@ func TestRefusalsAreClearAndLeaveNoLogEntry(t *testing.T) {
 }
 
 func TestFailuresDoNotLockOutHostsAtTheSameAddress(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := newCluster(t, 1).members[0]
 	token, key := m.token(enroll.Agent, "", 1), must.Get(newKey())
 	for m.limits.failures.take("127.0.0.1", failureInterval, time.Now().Add(time.Hour)) { // an hour's worth
@@ -178,7 +179,7 @@ func TestFailuresDoNotLockOutHostsAtTheSameAddress(t *testing.T) {
 }
 
 func TestWithoutAQuorumRenewalWorksAndNoRefusalIsFinal(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := newCluster(t, 2)
 	m := c.members[0]
 	h, token := m.enrollHost("h"), m.token(enroll.Agent, "", 1)
@@ -208,7 +209,7 @@ func TestWithoutAQuorumRenewalWorksAndNoRefusalIsFinal(t *testing.T) {
 }
 
 func TestReportsCannotFloodTheLogOrClaimTheFuture(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := newCluster(t, 1)
 	m := c.members[0]
 	h := m.enrollHost("h")
@@ -293,7 +294,7 @@ func TestAThousandHostsEnrollAtOnceBesideOtherWrites(t *testing.T) {
 }
 
 func TestConnectionsAreBoundedPerAddressAndInTotal(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	l := newLimits()
 	fill := func(address string) (n int) {
 		for ; l.connect(address); n++ {

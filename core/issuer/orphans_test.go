@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 var rootRights = enroll.Rights{Roles: []string{auth.Root}}
@@ -50,7 +51,7 @@ func (m *member) orphan(creator string) enroll.Token {
 }
 
 func TestRevokingAClientEndsItsTokensForRootMembersBackupsAndOneClient(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := withoutPolls(t)
 	m.addAdministrator("anne")
 	m.addAdministrator("bob")
@@ -96,7 +97,7 @@ func TestRevokingAClientEndsItsTokensForRootMembersBackupsAndOneClient(t *testin
 }
 
 func TestAnOrphanedTokenIsNeitherRedeemedNorInherited(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := withoutPolls(t)
 	if code := codeIn(m.send(must.Get(newKey()), redeeming(m.orphan("anne"), "again"))); code != enroll.TokenRevoked {
 		t.Errorf("redeeming: got %q", code)
@@ -115,7 +116,7 @@ func TestAnOrphanedTokenIsNeitherRedeemedNorInherited(t *testing.T) {
 }
 
 func TestATokenEndsOnceAnotherKeyEnrollsAsItsCreator(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := withoutPolls(t)
 	forName := func(name string, uses int) enroll.TokenRequest {
 		return enroll.TokenRequest{Kind: enroll.Client, Name: name, Uses: uses, Rights: rootRights}
@@ -166,7 +167,7 @@ func TestATokenEndsOnceAnotherKeyEnrollsAsItsCreator(t *testing.T) {
 }
 
 func TestEveryMemberRevokesOrphanedTokensByItself(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := newCluster(t, 1).members[0]
 	token := m.orphan("anne")
 	eventually(t, func() error {
@@ -178,7 +179,7 @@ func TestEveryMemberRevokesOrphanedTokensByItself(t *testing.T) {
 }
 
 func TestRemovingAMemberEndsTheTokensOfItsAdministrator(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := withoutPolls(t)
 	m.send(must.Get(newKey()), redeeming(m.token(enroll.Member, "m9", 1), "m9"))
 	m.addAdministrator(enroll.AdminOf("m9"))
@@ -190,7 +191,7 @@ func TestRemovingAMemberEndsTheTokensOfItsAdministrator(t *testing.T) {
 }
 
 func TestTheTokenOfARemovedMembersAdministratorIsRefusedBeforeTheNextPoll(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, key := withoutPolls(t), must.Get(newKey())
 	m.send(key, redeeming(m.token(enroll.Member, "m9", 1), "m9"))
 	m.addAdministrator(enroll.AdminOf("m9"))

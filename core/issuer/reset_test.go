@@ -8,10 +8,11 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestResetReplacesTheCAsAndRevokesEverything(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := newCluster(t, 2)
 	m, m2 := c.members[0], c.members[1]
 	h, unspent := m.enrollHost("h"), m.token(enroll.Agent, "", 1)

@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func (m *member) serverCertificate() *x509.Certificate {
@@ -37,7 +38,7 @@ func (m *member) snapshot() []byte {
 }
 
 func TestRotationWaitsForHostsAndLetsTheSkippedReturn(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := newCluster(t, 3)
 	m := c.members[0]
 	awake, asleep, early := m.enrollHost("awake"), m.enrollHost("asleep"), m.token(enroll.Agent, "", 1)
@@ -112,7 +113,7 @@ func checkKeysAreOnlyInKeyrings(t *testing.T, m *member, keys [][]byte) {
 }
 
 func TestLineageDropsItsOldestCA(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := newCluster(t, 1)
 	m := c.members[0]
 	forgotten := m.enrollHost("forgotten")
@@ -133,7 +134,7 @@ func TestLineageDropsItsOldestCA(t *testing.T) {
 }
 
 func TestConcurrentOperatorsAdvanceOnce(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := newCluster(t, 2)
 	for _, want := range []enroll.Phase{enroll.Trusting, enroll.Issuing, enroll.Steady} {
 		from := c.settle().Trust.Generation
@@ -153,7 +154,7 @@ func TestConcurrentOperatorsAdvanceOnce(t *testing.T) {
 }
 
 func TestRotationSurvivesTheLossOfItsNewKeys(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := newCluster(t, 3)
 	m, lost := c.members[0], c.members[2]
 	// The member neither stores its new keys nor sends them.
@@ -179,7 +180,7 @@ func TestRotationSurvivesTheLossOfItsNewKeys(t *testing.T) {
 }
 
 func TestRemovedMemberIsExposedUntilTheNextRotation(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := newCluster(t, 2)
 	m, m3 := c.members[0], c.add()
 	token := m.token(enroll.Member, "", 1)
@@ -210,7 +211,7 @@ func TestRemovedMemberIsExposedUntilTheNextRotation(t *testing.T) {
 }
 
 func TestTokenCreatedRightAfterARemovalEnrollsTheSuccessor(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := newCluster(t, 1)
 	m, m2 := c.members[0], c.add()
 	m2.enrollMember(m.token(enroll.Member, "", 1))
@@ -228,7 +229,7 @@ func TestTokenCreatedRightAfterARemovalEnrollsTheSuccessor(t *testing.T) {
 }
 
 func TestMemberThatEnrollsDuringARotationHoldsItUpUntilItJoins(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := newCluster(t, 1)
 	m := c.members[0]
 	s := c.advanceTo(enroll.Trusting)
@@ -253,7 +254,7 @@ func TestMemberThatEnrollsDuringARotationHoldsItUpUntilItJoins(t *testing.T) {
 }
 
 func TestWipedMemberEnrollsAgainUnderItsName(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := newCluster(t, 3)
 	m, wiped := c.members[0], c.members[2]
 	token := m.token(enroll.Member, "m3", 1)
@@ -272,7 +273,7 @@ func TestWipedMemberEnrollsAgainUnderItsName(t *testing.T) {
 }
 
 func TestMemberThatIsAddedBackWithARevokedKeyTakesANewOne(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := newCluster(t, 3)
 	old := c.members[2]
 	revoked := enroll.KeyOf(old.serverCertificate())
@@ -288,7 +289,7 @@ func TestMemberThatIsAddedBackWithARevokedKeyTakesANewOne(t *testing.T) {
 }
 
 func TestMemberRenewsItsOwnCertificatesWithoutAQuorum(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := newCluster(t, 2)
 	m := c.members[0]
 	admin(m, enrolladmin.TrustLifetime, keyring.MinLifetime)

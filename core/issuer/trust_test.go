@@ -26,6 +26,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func wantStatus(t *testing.T, err error, code codes.Code, text string) {
@@ -52,7 +53,7 @@ func adopting(ca *pki.Authority) enroll.AdoptRequest {
 }
 
 func TestClusterAdoptsAnIntermediateAndRotatesAwayFromIt(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	rootKey := must.Get(newKey())
 	root := &x509.Certificate{Subject: pkix.Name{CommonName: "outside"}, NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true}
 	root = must.Get(x509.ParseCertificate(
@@ -159,7 +160,7 @@ func restored(t *testing.T, snapshot []byte, keys *enroll.Keyring) *cluster {
 }
 
 func TestRestoreUsesTheLaterKeysAndDeletesNone(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := newCluster(t, 2)
 	m := c.members[0]
 	h := m.enrollHost("h")
@@ -212,7 +213,7 @@ func TestRestoreUsesTheLaterKeysAndDeletesNone(t *testing.T) {
 }
 
 func TestKeysGoOnlyToAuthenticatedPeers(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := newCluster(t, 1).members[0]
 	m.tune = func(cfg *Config) { cfg.PeersAuthenticated = false }
 	m.restart()
@@ -225,7 +226,7 @@ func TestKeysGoOnlyToAuthenticatedPeers(t *testing.T) {
 }
 
 func TestAdministration(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := newCluster(t, 2)
 	m, m2 := c.members[0], c.members[1]
 	token := m2.token(enroll.Agent, "", 2)
@@ -267,7 +268,7 @@ func TestAdministration(t *testing.T) {
 }
 
 func TestRestoredMemberThatStartsLateIsNotRemoved(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	old := newCluster(t, 4).members[0]
 	keys, file := admin(old, enrolladmin.TrustExport, enroll.Empty{}), t.TempDir()+"/snapshot"
 	check(t, os.WriteFile(file, old.snapshot(), 0o600))

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // identityIn returns the identity whose current key is in the profile in dir, or nil.
@@ -75,10 +76,10 @@ func demoteProfile(t *testing.T, s *Server, dir string) {
 }
 
 func TestNewAdminProfileYieldsAnAdministrator(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for name, own := range map[string]bool{"the cluster's profile": false, "the member's own profile": true} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			cfg, _ := initConfig(t)
 			cfg.OwnAdminProfile = own
 			s, dir := openReady(t, cfg), cfg.AdminProfile

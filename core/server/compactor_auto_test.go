@@ -3,7 +3,6 @@ package server
 import (
 	"errors"
 	"fmt"
-	"net"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestAutoDiscardsHistoryOnlyUnderPressure(t *testing.T) {
@@ -88,7 +88,7 @@ func waitUntil(t *testing.T, what string, done func() bool) {
 const initialNone = "MUSTER_INITIAL_AUTO_COMPACTION_RETENTION=0"
 
 func TestANewClusterCompactsUnlessItIsToldOtherwise(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	// The first start has the retention, and the second has none.
 	for retention, want := range map[string][2]string{
 		"": {"auto", "auto"}, "auto": {"auto", "auto"}, "0": {"0", "0"}, "1h": {"1h0m0s", "0"},
@@ -109,7 +109,7 @@ func TestANewClusterCompactsUnlessItIsToldOtherwise(t *testing.T) {
 }
 
 func TestAnExistingStoreKeepsItsHistoryUntilAutoIsSetAndThenRecovers(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	dir := t.TempDir()
 	s, put := smallStore(t, dir, initialNone)
 	waitUntil(t, "the store to fill", func() bool { return errors.Is(put(), rpctypes.ErrNoSpace) })
@@ -129,7 +129,7 @@ func TestAnExistingStoreKeepsItsHistoryUntilAutoIsSetAndThenRecovers(t *testing.
 }
 
 func TestANewClusterRemembersItsInitialRetention(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	dir := t.TempDir()
 	s, _ := smallStore(t, dir)
 	waitUntil(t, "the retention to be recorded", func() bool { return s.retentionInForce() == "auto" })
@@ -154,20 +154,16 @@ func TestANewClusterRemembersItsInitialRetention(t *testing.T) {
 // initialMembers returns a function that opens one of n initial members of a cluster.
 func initialMembers(t *testing.T, n int) func(i int, environ ...string) *Server {
 	t.Helper()
-	var dirs, urls, cluster []string
+	var dirs, urls, peers []string
 	for i := range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer l.Close()
-		dirs, urls = append(dirs, t.TempDir()), append(urls, "http://"+l.Addr().String())
-		cluster = append(cluster, fmt.Sprintf("m%d=%s", i, urls[i]))
+		dirs, urls = append(dirs, t.TempDir()), append(urls, "http://"+cluster.FreeAddr(t))
+		peers = append(peers, fmt.Sprintf("m%d=%s", i, urls[i]))
 	}
 	return func(i int, environ ...string) *Server {
 		cfg, _ := testConfig(t)
 		cfg.Name, cfg.DataDir, cfg.ListenPeerURLs = fmt.Sprint("m", i), dirs[i], urls[i:i+1]
-		environ = append(environ, "MUSTER_INITIAL_CLUSTER="+strings.Join(cluster, ","), "MUSTER_INITIAL_ADVERTISE_PEER_URLS="+urls[i])
+		environ = append(environ,
+			"MUSTER_INITIAL_CLUSTER="+strings.Join(peers, ","), "MUSTER_INITIAL_ADVERTISE_PEER_URLS="+urls[i])
 		if _, err := cfg.AddFlags(pflag.NewFlagSet("", pflag.ContinueOnError)).Resolve(environ); err != nil {
 			t.Fatal(err)
 		}
@@ -176,6 +172,7 @@ func initialMembers(t *testing.T, n int) func(i int, environ ...string) *Server 
 }
 
 func TestTheInitialRetentionSurvivesRestartsBeforeTheFirstQuorum(t *testing.T) {
+	slot.Parallel(t)
 	start := initialMembers(t, 2)
 	closeServer(t, start(0))
 	closeServer(t, start(1))
@@ -184,6 +181,7 @@ func TestTheInitialRetentionSurvivesRestartsBeforeTheFirstQuorum(t *testing.T) {
 }
 
 func TestAnInitialMemberThatStartsLateLeavesTheRetentionAlone(t *testing.T) {
+	slot.Parallel(t)
 	start := initialMembers(t, 3)
 	first, _ := start(0, initialNone), start(1, initialNone)
 	kv := pb.NewKVClient(client(t, first))
@@ -214,7 +212,7 @@ func TestAFollowerIsReadyAlthoughTheFirstLeaderRecordsNoRetention(t *testing.T) 
 }
 
 func TestAnExistingEmptyClusterIsNotBootstrapping(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	dir := t.TempDir()
 	s, _ := smallStore(t, dir)
 	closeServer(t, s)

@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestDeletedKeysAreCompactedOnlyWhenTheirSpaceIsNeeded(t *testing.T) {
@@ -37,7 +39,7 @@ func TestDeletedKeysAreCompactedOnlyWhenTheirSpaceIsNeeded(t *testing.T) {
 }
 
 func TestRaisingTheQuotaKeepsTheHistoryThatFitsInIt(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cfg, _ := testConfig(t)
 	cfg.QuotaBackendBytes, cfg.AutoCompactionRetention = 4<<20, "0"
 	s := openReady(t, cfg)

@@ -13,9 +13,14 @@ import (
 
 	"github.com/spf13/pflag"
 	"go.uber.org/goleak"
+
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	slot.LiftLimit()
+	goleak.VerifyTestMain(m)
+}
 
 // parseArgs reads settings the way the command does.
 func parseArgs(t *testing.T, args, environ []string) (Config, *Flags, []string, error) {

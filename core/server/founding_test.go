@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/internal/process/config"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func initConfig(t *testing.T) (Config, *lines) {
@@ -47,7 +48,7 @@ func requireFounded(t *testing.T, s *Server, adminProfile string) {
 }
 
 func TestInitResumesAfterEachStep(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cfg, _ := initConfig(t)
 	resumed := cfg
 	resumed.Init = ""
@@ -102,7 +103,7 @@ func TestInitResumesAfterEachStep(t *testing.T) {
 }
 
 func TestInitKeepsOtherClustersProfiles(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	first, _ := initConfig(t)
 	s := openReady(t, first)
 

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/core/ops"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // post sends a POST request. headers holds alternating names and values.
@@ -43,6 +44,7 @@ func post(t *testing.T, url, body string, headers ...string) (int, string) {
 }
 
 func TestJSONMayHaveTextForBytesAndErrorsNameTheField(t *testing.T) {
+	slot.Parallel(t)
 	cfg, _ := testConfig(t)
 	url := open(t, cfg).ClientURLs()[0]
 	for _, c := range []struct {
@@ -70,6 +72,7 @@ func TestJSONMayHaveTextForBytesAndErrorsNameTheField(t *testing.T) {
 }
 
 func TestJSONAPIEnforcesSizeLimitAndOrigin(t *testing.T) {
+	slot.Parallel(t)
 	cfg, _ := testConfig(t)
 	s := open(t, cfg)
 	url, kv := s.ClientURLs()[0], pb.NewKVClient(client(t, s))
@@ -103,6 +106,7 @@ func TestJSONAPIEnforcesSizeLimitAndOrigin(t *testing.T) {
 }
 
 func TestAStreamOverJSONAnswersEachRequestBeforeTheNext(t *testing.T) {
+	slot.Parallel(t)
 	cfg, _ := testConfig(t)
 	// Enable tracing to check that the member works although no trace collector is running.
 	cfg.EnableDistributedTracing, cfg.Traces.PerMillion = true, ops.MaxPerMillion
@@ -147,6 +151,7 @@ func TestAStreamOverJSONAnswersEachRequestBeforeTheNext(t *testing.T) {
 // The format of the WebSocket messages is not checked here. The tests in internal/test/differential
 // compare it with etcd's.
 func TestCrossOriginWebSocketIsRejected(t *testing.T) {
+	slot.Parallel(t)
 	cfg, _ := testConfig(t)
 	cfg.CORS = []string{"https://console.example"}
 	url := open(t, cfg).ClientURLs()[0]
@@ -166,6 +171,7 @@ func TestCrossOriginWebSocketIsRejected(t *testing.T) {
 }
 
 func TestWebSocketRepliesWithResultOrError(t *testing.T) {
+	slot.Parallel(t)
 	cfg, _ := testConfig(t)
 	s := open(t, cfg)
 	kv, auth := pb.NewKVClient(client(t, s)), pb.NewAuthClient(client(t, s))
@@ -219,6 +225,7 @@ func TestWebSocketRepliesWithResultOrError(t *testing.T) {
 func second[T any](_ T, err error) error { return err }
 
 func TestDisabledGatewayIsNotMounted(t *testing.T) {
+	slot.Parallel(t)
 	cfg, _ := testConfig(t)
 	cfg.EnableGRPCGateway = false
 	s := open(t, cfg)
@@ -230,6 +237,7 @@ func TestDisabledGatewayIsNotMounted(t *testing.T) {
 
 // Clients that read keys without their values rely on the lease field to see that a lock is held.
 func TestKeysOnlyLeavesOutValuesAndNothingElse(t *testing.T) {
+	slot.Parallel(t)
 	cfg, _ := testConfig(t)
 	s := open(t, cfg)
 	conn := client(t, s)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestMachineNameMatches(t *testing.T) {
@@ -45,6 +46,7 @@ func TestMachineNameMatches(t *testing.T) {
 }
 
 func TestHTTPRejectsUnknownHostNames(t *testing.T) {
+	slot.Parallel(t)
 	cfg, _ := testConfig(t)
 	dir := t.TempDir()
 	a, err := pki.NewAuthority("test", time.Hour)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/core/node/nodetest"
 	"github.com/musterhq/muster/core/node/restore"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestHistoryYieldsToMemory(t *testing.T) {
@@ -44,7 +45,7 @@ func openWithEnv(t *testing.T, cfg Config, environ ...string) *Server {
 }
 
 func TestANewClustersQuotaFollowsTheSystemsMemory(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for memory, want := range map[memoryLimits]int64{
 		{system: 512 << 20, process: 512 << 20}: 128 << 20,
 		{system: 8 << 30, process: 512 << 20}:   2 << 30,
@@ -60,7 +61,7 @@ func TestANewClustersQuotaFollowsTheSystemsMemory(t *testing.T) {
 }
 
 func TestAStoreThatOutgrowsItsMemoryIsCompactedOnlyUnderAuto(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cfg, log := testConfig(t)
 	cfg.memory = memoryLimits{system: 8 << 30, process: 128 << 20} // for a store of 16 MiB
 	s := openWithEnv(t, cfg, initialNone)
@@ -87,7 +88,7 @@ func TestAStoreThatOutgrowsItsMemoryIsCompactedOnlyUnderAuto(t *testing.T) {
 }
 
 func TestOfRestoredClustersOnlyThoseFromEtcdGetTheInitialRetention(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	newMember := func() (Config, restore.Config) {
 		cfg, _ := testConfig(t)
 		cfg.memory = memoryLimits{system: 512 << 20, process: 512 << 20}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // clientHello returns the first flight of a TLS handshake.
@@ -27,7 +29,7 @@ func clientHello(t *testing.T) []byte {
 }
 
 func TestHandshakesTakeTurns(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cfg, _ := testConfig(t)
 	cfg.ListenClientURLs, cfg.TLS = []string{"https://127.0.0.1:0"}, certificates(t)
 	s, hello := openReady(t, cfg), clientHello(t)

@@ -10,10 +10,11 @@ import (
 	"github.com/musterhq/muster/core/issuer/keyring"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/internal/process/config"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestDamageIsPermanentUnlessASystemCallFailed(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for err, want := range map[error]bool{
 		node.ErrOldData:       true,
 		keyring.ErrDamaged:    true,

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/poll"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // revocable returns TLS files with an empty revocation list, and a function that adds their
@@ -29,6 +30,7 @@ func revocable(t *testing.T) (files pki.Config, revoke func()) {
 }
 
 func TestARevokedCertificateLosesItsConnectionsToEveryListener(t *testing.T) {
+	slot.Parallel(t)
 	cfg, log := testConfig(t)
 	files, revoke := revocable(t)
 	cfg.TLS, cfg.PeerTLS = files, files
@@ -64,6 +66,7 @@ func TestARevokedCertificateLosesItsConnectionsToEveryListener(t *testing.T) {
 }
 
 func TestAMemberClosesItsConnectionToARevokedPeer(t *testing.T) {
+	slot.Parallel(t)
 	files, revoke := revocable(t)
 	id := must.Get(pki.Open(files))
 	go id.CloseRevoked(t.Context())

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // lines collects log output.
@@ -99,6 +100,7 @@ func get(t *testing.T, url string) (int, string) {
 }
 
 func TestMemberServesStopsAndRestarts(t *testing.T) {
+	slot.Parallel(t)
 	cfg, log := testConfig(t)
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local InProcess) error {
 		return local.Handle("/debug/pprof/mounted", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "here") }))
@@ -153,6 +155,7 @@ func TestMemberServesStopsAndRestarts(t *testing.T) {
 }
 
 func TestFirstV2WritesKeepTheirAction(t *testing.T) {
+	slot.Parallel(t)
 	cfg, _ := testConfig(t)
 	cfg.EnableV2 = true
 	url := open(t, cfg).ClientURLs()[0] + "/v2/keys/first"
@@ -175,6 +178,7 @@ func TestFirstV2WritesKeepTheirAction(t *testing.T) {
 
 // Test suites written for etcd wait for the compaction's log line and then inspect the store.
 func TestCompactionIsLoggedWhenFinished(t *testing.T) {
+	slot.Parallel(t)
 	cfg, log := testConfig(t)
 	kv := pb.NewKVClient(client(t, open(t, cfg)))
 	for range 3 {
@@ -189,6 +193,7 @@ func TestCompactionIsLoggedWhenFinished(t *testing.T) {
 }
 
 func TestATakenPortIsOneClearErrorWithoutSideEffects(t *testing.T) {
+	slot.Parallel(t)
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -212,6 +217,7 @@ func TestATakenPortIsOneClearErrorWithoutSideEffects(t *testing.T) {
 }
 
 func TestALockedDataDirectoryIsRefused(t *testing.T) {
+	slot.Parallel(t)
 	cfg, _ := testConfig(t)
 	open(t, cfg)
 	if _, err := Open(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), cfg.DataDir) {
@@ -237,6 +243,7 @@ func (w whoami) register(s grpc.ServiceRegistrar) {
 }
 
 func TestBackgroundReachesTheServicesInItsOwnName(t *testing.T) {
+	slot.Parallel(t)
 	cfg, _ := testConfig(t)
 	w := whoami{make(chan net.Addr, 1)}
 	cfg.Services = append(cfg.Services, w.register)
@@ -271,6 +278,7 @@ func TestBackgroundReachesTheServicesInItsOwnName(t *testing.T) {
 }
 
 func TestAFailingBackgroundTaskEndsTheServer(t *testing.T) {
+	slot.Parallel(t)
 	cfg, _ := testConfig(t)
 	broken := errors.New("--dns-listen: taken")
 	cfg.Background = append(cfg.Background, func(context.Context, InProcess) error { return broken })
@@ -282,6 +290,7 @@ func TestAFailingBackgroundTaskEndsTheServer(t *testing.T) {
 }
 
 func TestUnixSocketIsServedAndStaleFileReplaced(t *testing.T) {
+	slot.Parallel(t)
 	cfg, _ := testConfig(t)
 	path := filepath.Join(t.TempDir(), "s")
 	stale, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})

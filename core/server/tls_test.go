@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // certificates writes a CA and a server certificate for 127.0.0.1.
@@ -104,6 +105,7 @@ func makeDirs(t *testing.T, dir, path string) {
 // Some settings are rejected when a new cluster is created. They must not prevent a member of an
 // existing cluster from starting.
 func TestExistingMemberStartsDespiteBootstrapErrors(t *testing.T) {
+	slot.Parallel(t)
 	cfg, log := testConfig(t)
 	// A directory with only lost+found, as on a new volume, counts as empty.
 	makeDirs(t, cfg.DataDir, "lost+found")
@@ -185,6 +187,7 @@ func TestIneffectiveTLSSettingsWarn(t *testing.T) {
 }
 
 func TestInsecureBootstrapWarns(t *testing.T) {
+	slot.Parallel(t)
 	cfg, log := testConfig(t)
 	cfg.ListenClientURLs, cfg.AdvertiseClientURLs, cfg.TLS.Auto = []string{"https://0.0.0.0:0"}, []string{"https://127.0.0.1:0"}, true
 	if _, err := Open(t.Context(), cfg); !errors.Is(err, errNoClientAuth) {
@@ -209,6 +212,7 @@ func passwordFile(t *testing.T, content string) string {
 // The revocation list must apply to every listener, and a stalled handshake must not block other
 // clients (CVE-2026-59818).
 func TestARevokedCertificateIsRefusedOnEveryListener(t *testing.T) {
+	slot.Parallel(t)
 	cfg, log := testConfig(t)
 	files := certificates(t)
 	dir := filepath.Dir(files.CA)

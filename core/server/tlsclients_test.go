@@ -27,6 +27,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 	"github.com/musterhq/muster/internal/identity/profile"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // A rawClient is one HTTP/1 connection, which is never reopened.
@@ -73,7 +74,7 @@ func requireText(t *testing.T, what, got, want string) {
 }
 
 func TestOptionalCertificatesNeverOpenTheCluster(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cfg, _ := testConfig(t)
 	cfg.ListenClientURLs, cfg.TLS, cfg.BcryptCost = []string{"https://127.0.0.1:0"}, certificates(t), 4
 	cfg.TLS.ClientAuth, cfg.TLS.ClientOptional = false, true
@@ -119,7 +120,7 @@ func TestOptionalCertificatesNeverOpenTheCluster(t *testing.T) {
 }
 
 func TestEnrollmentWorksWhereCertificatesAreRequired(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cfg, _ := initConfig(t)
 	cfg.TLS.ClientAuth, cfg.ListenClientHTTPURLs = true, []string{"https://127.0.0.1:0"}
 	s := openReady(t, cfg)
@@ -148,7 +149,7 @@ func TestEnrollmentWorksWhereCertificatesAreRequired(t *testing.T) {
 
 // A request may have been read just before authentication was disabled.
 func TestWaitingRequestWithoutCertificateIsRefused(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cfg, _ := testConfig(t)
 	s := openReady(t, cfg)
 	connect := func(to *connQueue) net.Conn {
@@ -179,7 +180,7 @@ func (c *closeRecorder) Close() error         { c.closed = true; return nil }
 func (c *closeRecorder) RemoteAddr() net.Addr { return &net.TCPAddr{} }
 
 func TestSweepClosesOnlyRevokedAndReplacedIdentities(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cfg, _ := initConfig(t)
 	s := openReady(t, cfg)
 	clients := &tlsClients{log: s.log, open: map[*tlsClient]struct{}{}}
@@ -228,7 +229,7 @@ func TestSweepClosesOnlyRevokedAndReplacedIdentities(t *testing.T) {
 }
 
 func TestAMembersCertificateIsNoClientWithoutAuthentication(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cfg, _ := initConfig(t)
 	s := openReady(t, cfg)
 	admin := dialTLS(t, s, filepath.Join(cfg.AdminProfile, "client.crt"), filepath.Join(cfg.AdminProfile, "client.key"))

@@ -16,10 +16,11 @@ import (
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/files/atomicfile"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestPeerConnectionsEndWithTheirCA(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	old, next := certificates(t), certificates(t)
 	trusted := filepath.Join(t.TempDir(), "ca.crt")
 	trust := func(sides ...pki.Config) {

@@ -7,9 +7,11 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestWhoamiListsTheWritableRanges(t *testing.T) {
+	slot.Parallel(t)
 	m := startMember(t)
 	check := func(caller *member, want string) {
 		t.Helper()

@@ -12,10 +12,11 @@ import (
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/keyspace/backupstatus"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestBackupIsLateFromTheEndOfItsLease(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := startMember(t)
 	session := must.Get(concurrency.NewSession(m.Client, concurrency.WithTTL(600)))
 	for id, grace := range map[string]time.Duration{"hasty": time.Nanosecond, "patient": time.Hour} {

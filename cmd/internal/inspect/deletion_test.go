@@ -7,10 +7,11 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestTheLastDeletionIsOneThatUndoReverses(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, ctx := startMember(t), t.Context()
 	remove := func(key string, options ...clientv3.OpOption) int64 {
 		m.put(key, "x", options...)
@@ -34,7 +35,7 @@ func TestTheLastDeletionIsOneThatUndoReverses(t *testing.T) {
 }
 
 func TestTheLastDeletionMayBeOfAKeyThatWasWrittenAgain(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, ctx := startMember(t), t.Context()
 	leased := clientv3.WithLease(must.Get(m.Grant(ctx, 600)).ID)
 	remove := func(key string, options ...clientv3.OpOption) int64 {

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/dnsserver"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 type fixedCatalog struct{ snap *catalog.Snapshot }
@@ -20,6 +21,7 @@ func (f fixedCatalog) Snapshot() *catalog.Snapshot { return f.snap }
 func (fixedCatalog) Staleness() time.Duration      { return 0 }
 
 func TestDNSShowsOnlyWhatTheCallerMayRead(t *testing.T) {
+	slot.Parallel(t)
 	instance := func(svc, addr string) registry.Instance {
 		return registry.Instance{
 			NS: "default", Svc: svc, ID: "a", Endpoints: []registry.Endpoint{{Addr: addr, Port: 80}},

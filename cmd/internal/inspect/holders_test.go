@@ -11,10 +11,11 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestIdentitiesAndTokensWithoutRolesAreListed(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	root := &authpb.User{Name: []byte(auth.Root), Roles: []string{auth.Root}}
 	s := auth.Restore(true, 1, []*authpb.User{root}, nil)
 	digest := func(digit string) enroll.Digest { return enroll.Digest(strings.Repeat(digit, 64)) }

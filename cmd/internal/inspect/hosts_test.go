@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func putHostOp(name string, h hostrecord.Host) clientv3.Op {
@@ -57,7 +58,7 @@ func (m *member) listHosts(query string) string {
 }
 
 func TestHostsAreListedSearchedAndShown(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := startMember(t)
 	lease, then := must.Get(m.Grant(t.Context(), 3600)).ID, time.Unix(1e9, 0).UTC()
 	drain := registry.Override{Admin: registry.AdminDrain, Reason: "kernel"}
@@ -112,7 +113,7 @@ func TestHostsAreListedSearchedAndShown(t *testing.T) {
 }
 
 func TestAnAgentsDrainIsNotExplainedAsAnOperators(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := startMember(t)
 	m.commit(putInstanceOp("h1", "web", must.Get(m.Grant(t.Context(), 3600)).ID))
 	m.awaitServing("h1", 1)
@@ -124,7 +125,7 @@ func TestAnAgentsDrainIsNotExplainedAsAnOperators(t *testing.T) {
 }
 
 func TestHostTimeline(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := startMember(t)
 	explain := func(query string) string { return kinds(get[Explanation](m, "explain/node?name=h1"+query)) }
 	expect(t, "node.unknown | |", explain(""))

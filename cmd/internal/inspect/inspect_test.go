@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/base/moment"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/recipes/queue"
@@ -34,7 +35,7 @@ func expect(t *testing.T, want string, got ...any) {
 
 // A listing must contain exactly the keys that the same user can read individually with Range.
 func TestFoldersListOnlyReadableKeys(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	rng := rand.New(rand.NewPCG(1, 2))
 	word := func(n int) (s string) {
 		for range n {
@@ -108,7 +109,7 @@ func kinds(e Explanation) string {
 }
 
 func TestKeyHistoryEndsAtCompactionOrLimit(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := startMember(t)
 	m.put("k", "a")
 	m.put("k", "b")
@@ -141,7 +142,7 @@ func TestKeyHistoryEndsAtCompactionOrLimit(t *testing.T) {
 const record = `{"node":"h1","endpoints":[{"addr":"192.0.2.1","port":80}]}`
 
 func TestServiceTimelineMatchesCatalog(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := startMember(t)
 	a, b := registry.Ref{NS: "default", Svc: "web", ID: "a"}, registry.Ref{NS: "default", Svc: "web", ID: "b"}
 	lease := must.Get(m.Grant(t.Context(), 600)).ID
@@ -174,7 +175,7 @@ func TestServiceTimelineMatchesCatalog(t *testing.T) {
 }
 
 func TestTheRecipesAndEtcdsLocksAreRecognised(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, ctx := startMember(t), t.Context()
 	c := must.Get(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
 	defer c.Close()
@@ -229,7 +230,7 @@ func TestTheRecipesAndEtcdsLocksAreRecognised(t *testing.T) {
 }
 
 func TestMayNamesTheRoleThatDecides(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	root, _ := startMember(t).enableUsers("/a/")
 	for q, want := range map[string]string{
 		"user=ann&key=/a/k":              "true may.granted [ann]",

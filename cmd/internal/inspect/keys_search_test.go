@@ -11,10 +11,12 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // Rare texts are found in write order. Common ones, and those in a small folder, are found in key order.
 func TestSearchesInBothOrdersAgreeWithRange(t *testing.T) {
+	slot.Parallel(t)
 	m, rng := startMember(t), rand.New(rand.NewPCG(1, 2))
 	var revs []int64
 	for range 2 {

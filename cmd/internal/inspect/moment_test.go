@@ -14,10 +14,11 @@ import (
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/base/moment"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestMomentNeverSubstitutesAnotherRevision(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := startMember(t)
 	m.put("k", "a")
 	first := "moment?at=" + time.Now().UTC().Format(time.RFC3339Nano)
@@ -41,7 +42,7 @@ func TestMomentNeverSubstitutesAnotherRevision(t *testing.T) {
 }
 
 func TestAnUnknownTimeNamesTheMembersThatDidNotAnswer(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	insight := make(chan *server.Insight, 1)
 	startMember(t, func(cfg *server.Config) {
 		cfg.Background = append(cfg.Background, func(_ context.Context, local server.InProcess) error {
@@ -82,7 +83,7 @@ func TestPlacesOfSeveralMembersAreMerged(t *testing.T) {
 }
 
 func TestExplainKeyLeadsToDeletedKeysBelow(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, ctx := startMember(t), t.Context()
 	for _, key := range []string{"/app/secret", "/app/open/a", "/app/open/b", "/apple", "/app/open/c", "/it's/a"} {
 		m.put(key, "v")
@@ -116,7 +117,7 @@ func TestExplainKeyLeadsToDeletedKeysBelow(t *testing.T) {
 }
 
 func TestExplainKeyCountsWhatItsUndoBringsBack(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := startMember(t)
 	del := func(key string) int64 { return must.Get(m.Delete(t.Context(), key)).Header.Revision }
 	m.put("/k/early", "v")
@@ -131,7 +132,7 @@ func TestExplainKeyCountsWhatItsUndoBringsBack(t *testing.T) {
 }
 
 func TestExplainKeyLimitsItsSearch(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := startMember(t)
 	for batch := range 400 {
 		var puts []clientv3.Op

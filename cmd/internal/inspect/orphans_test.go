@@ -5,12 +5,13 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
 )
 
 func TestQueueCountsAgreeWithStats(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, ctx := startMember(t), t.Context()
 	c := must.Get(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
 	defer c.Close()

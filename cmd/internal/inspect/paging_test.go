@@ -9,6 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // A pagedList is a route that lists names, with the means to create one.
@@ -70,7 +71,7 @@ func numberedNames(n int) (names []string) {
 }
 
 func TestAListingExaminesEachNameOnce(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for _, l := range pagedLists {
 		t.Run(l.route, func(t *testing.T) {
 			m, a := startWithAPI(t)
@@ -106,7 +107,7 @@ func TestAListingExaminesEachNameOnce(t *testing.T) {
 }
 
 func TestLaterPagesShowTheCurrentNames(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for _, l := range pagedLists {
 		t.Run(l.route, func(t *testing.T) {
 			m := startMember(t)

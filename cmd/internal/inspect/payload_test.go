@@ -10,6 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
@@ -26,7 +27,7 @@ func allItems(m *member, route string) (all []itemEntry) {
 }
 
 func TestReadyItemsAgreeWithPeek(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, ctx := startMember(t), t.Context()
 	c := must.Get(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
 	defer c.Close()
@@ -93,7 +94,7 @@ func TestReadyItemsAgreeWithPeek(t *testing.T) {
 }
 
 func TestDelayedItemsArePagedAcrossTheirDelays(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := startMember(t)
 	var want, got []string
 	for i := range 9 {
@@ -108,7 +109,7 @@ func TestDelayedItemsArePagedAcrossTheirDelays(t *testing.T) {
 }
 
 func TestAMalformedItemIsListedAsStored(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := startMember(t)
 	for _, state := range []string{"", "1", `2 0 0 "" v`, `1 0 0 "v`, `1 0 999999999999999999 "" v`} {
 		m.put("q/ready/"+itemID(0, 0), state)
@@ -118,7 +119,7 @@ func TestAMalformedItemIsListedAsStored(t *testing.T) {
 }
 
 func TestMessagesAreListedNewestFirst(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, ctx := startMember(t), t.Context()
 	c := must.Get(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
 	defer c.Close()
@@ -148,7 +149,7 @@ func TestMessagesAreListedNewestFirst(t *testing.T) {
 }
 
 func TestLongPayloadsAreCutBetweenCharacters(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, ctx := startMember(t), t.Context()
 	c := must.Get(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
 	defer c.Close()

@@ -16,10 +16,11 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestMovedMemberKeepsTheHistoryAndTheAuthors(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	oldURL, newURL := "http://"+cluster.FreeAddr(t), "http://"+cluster.FreeAddr(t)
 	var insight *server.Insight
 	old := startMember(t, func(c *server.Config) {

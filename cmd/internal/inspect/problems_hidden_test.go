@@ -7,9 +7,11 @@ import (
 
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestRoutesCountTheCriticalProblemsThatTheCallerMayNotSee(t *testing.T) {
+	slot.Parallel(t)
 	m := startMember(t)
 	root, ann := m.enableUsers(registry.Ref{NS: "default", Svc: "web"}.InstanceKey())
 	expect := func(caller *member, want int) {

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // awaitProblems waits until the list has exactly the given IDs. It ignores the cluster's own
@@ -46,6 +47,7 @@ func instanceWithStatus(svc, id, node string, status registry.Status) []clientv3
 }
 
 func TestProblemsAppearInRoutesAndMetricsAndClear(t *testing.T) {
+	slot.Parallel(t)
 	metrics := prometheus.NewRegistry()
 	m := startMember(t, func(cfg *server.Config) {
 		cfg.Background[len(cfg.Background)-1] = func(ctx context.Context, local server.InProcess) error {
@@ -100,6 +102,7 @@ func TestProblemsAppearInRoutesAndMetricsAndClear(t *testing.T) {
 }
 
 func TestProblemPagesSurviveARepair(t *testing.T) {
+	slot.Parallel(t)
 	m := startMember(t)
 	for _, svc := range []string{"a", "b", "c"} {
 		m.commit(instanceWithStatus(svc, "x", "h1", registry.StatusCritical)...)
@@ -118,6 +121,7 @@ func TestProblemPagesSurviveARepair(t *testing.T) {
 }
 
 func TestFailoverReplacesDownAndJoinsItsCause(t *testing.T) {
+	slot.Parallel(t)
 	m := startMember(t)
 	confirm := func(at time.Time) { m.put(linkstate.CursorKey("eu"), string(linkstate.Cursor{Heard: at}.Encode())) }
 	// The instance comes first, because a catalog without it would yield the same problem IDs.
@@ -147,6 +151,7 @@ func TestFailoverReplacesDownAndJoinsItsCause(t *testing.T) {
 }
 
 func TestServiceWithOnlyRemoteInstancesIsDownWhenTheyEnd(t *testing.T) {
+	slot.Parallel(t)
 	m := startMember(t)
 	confirm := func(at time.Time) { m.put(linkstate.CursorKey("eu"), string(linkstate.Cursor{Heard: at}.Encode())) }
 	policy := registry.Service{NS: "default", Name: "pay", Failover: []string{"eu"}}

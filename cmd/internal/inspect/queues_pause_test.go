@@ -7,12 +7,13 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
 )
 
 func TestAPausedQueueIsListedAndHasNoSeriesOfAStall(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, a := startWithAPI(t)
 	ctx := t.Context()
 	c := must.Get(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
@@ -56,7 +57,7 @@ func TestAPausedQueueIsListedAndHasNoSeriesOfAStall(t *testing.T) {
 }
 
 func TestOnlyAnOldPauseIsAdviceAndOnlyToItsReaders(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := startMember(t)
 	for name, age := range map[string]time.Duration{
 		"a/old": 2 * time.Hour, "a/new": 30 * time.Minute, "a/future": -2 * time.Hour, "b/old": 2 * time.Hour,

@@ -8,12 +8,13 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
 )
 
 func TestOnlyAnItemThatKeepsFailingHasASeries(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, ctx := startMember(t), t.Context()
 	c := must.Get(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
 	defer c.Close()
@@ -43,7 +44,7 @@ func TestOnlyAnItemThatKeepsFailingHasASeries(t *testing.T) {
 }
 
 func TestARetriedItemIsFollowedUntilItEnds(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, a := startWithAPI(t)
 	put := func(place string, n, attempts int) {
 		m.putAll("q/items/"+itemID(7, n), "", "q/"+place+itemID(7, n), fmt.Sprintf(`1 %d 0 "" `, attempts))
@@ -104,7 +105,7 @@ func TestARetriedItemIsFollowedUntilItEnds(t *testing.T) {
 }
 
 func TestTheSearchForRetriesContinuesInTheNextScrape(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, a := startWithAPI(t)
 	names := make([]string, maxExported)
 	for i := range names {

@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
@@ -31,7 +32,7 @@ import (
 const monitoring = "../../../deploy/monitoring/"
 
 func TestPromtoolPassesTheRecipeAlerts(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	check := exec.Command(prereq.Program(t, "promtool"), "test", "rules", monitoring+"recipes-alerts_test.yaml")
 	if out, err := check.CombinedOutput(); err != nil {
 		t.Errorf("promtool: %v\n%s", err, out)
@@ -85,7 +86,7 @@ func TestPrometheusFiresOnlyForStalledWork(t *testing.T) {
 	if testing.Short() {
 		t.Skip("Prometheus takes five seconds to begin scraping")
 	}
-	t.Parallel()
+	slot.Parallel(t)
 	m, a := startWithAPI(t)
 	ctx := t.Context()
 	c := must.Get(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))

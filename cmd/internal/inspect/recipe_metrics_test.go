@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
@@ -74,7 +75,7 @@ const emptyItem = `1 0 0 "" `
 func itemID(priority, n int) string { return fmt.Sprintf("%02x-%013x-%012x", priority, 1, n) }
 
 func TestQueuesAndTopicsAreShownOnlyToTheirReaders(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, ctx := startMember(t), t.Context()
 	c := must.Get(sdk.Open(ctx, sdk.Config{Endpoints: []string{m.url}}))
 	defer c.Close()
@@ -112,7 +113,7 @@ topic_messages{topic="a/t"} 3`, strings.Join(ann.scrape("queue_c", "queue_i", "t
 }
 
 func TestAScrapeShowsOnlyTheLargest(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := startMember(t)
 	pairs := []string{"z/items/" + itemID(0, 0), "", "z/ready/" + itemID(0, 0), emptyItem, "z/cursors/z", "0 1"}
 	names := []string{"z", "\xff", strings.Repeat("a", maxLabelLen+1)}
@@ -134,7 +135,7 @@ func TestAScrapeShowsOnlyTheLargest(t *testing.T) {
 }
 
 func TestAnItemWaitsFromWhenItWasDue(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, a := startWithAPI(t)
 	add := func(place, id string) int64 {
 		m.putAll("q/items/"+id, "", "q/"+place+id, emptyItem)
@@ -187,7 +188,7 @@ func TestAnItemWaitsFromWhenItWasDue(t *testing.T) {
 }
 
 func TestOnlyOldLocksHaveSeries(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, a := startWithAPI(t)
 	for range 3 {
 		lease := must.Get(m.Grant(t.Context(), 600)).ID
@@ -208,7 +209,7 @@ func TestOnlyOldLocksHaveSeries(t *testing.T) {
 }
 
 func TestAnOverrunMarkerIsNoWaiter(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, a := startWithAPI(t)
 	hold := func(name string, nonces ...string) clientv3.LeaseID {
 		lease := must.Get(m.Grant(t.Context(), 600)).ID

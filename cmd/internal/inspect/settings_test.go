@@ -8,9 +8,11 @@ import (
 
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestOnlyAValidAndOverdueOfferIsAbandoned(t *testing.T) {
+	slot.Parallel(t)
 	m := startMember(t)
 	cluster := must.Get(m.Get(t.Context(), "k")).Header.ClusterId
 	for key, change := range map[string]func(*configrecord.Offer){
@@ -34,6 +36,7 @@ func TestOnlyAValidAndOverdueOfferIsAbandoned(t *testing.T) {
 }
 
 func TestAReadersErrorIsAsPrivateAsItsKey(t *testing.T) {
+	slot.Parallel(t)
 	m := startMember(t)
 	lease := clientv3.WithLease(must.Get(m.Grant(t.Context(), 600)).ID)
 	report := func(key string, r configrecord.Report) {
@@ -60,6 +63,7 @@ func TestAReadersErrorIsAsPrivateAsItsKey(t *testing.T) {
 }
 
 func TestADeletedSettingIsAProblemWhileAReaderUsesIt(t *testing.T) {
+	slot.Parallel(t)
 	m := startMember(t)
 	lease := clientv3.WithLease(must.Get(m.Grant(t.Context(), 600)).ID)
 	for key, r := range map[string]configrecord.Report{

@@ -13,10 +13,11 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestKeyTimelineSaysWhatChanged(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, same := startMember(t), strings.Repeat("option: on\n", 20)
 	m.put("k", same+"mode: careful\n")
 	m.put("k", same+"mode: reckless\n")
@@ -32,7 +33,7 @@ func TestKeyTimelineSaysWhatChanged(t *testing.T) {
 }
 
 func TestDiffsOfOneTimelineAreBounded(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := startMember(t)
 	for i := range 12 {
 		m.put("k", strings.Repeat("x", 1<<20)+fmt.Sprint(i))
@@ -43,7 +44,7 @@ func TestDiffsOfOneTimelineAreBounded(t *testing.T) {
 }
 
 func TestRefreshedOutputIsNoNewFailure(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, a := startMember(t), registry.Ref{NS: "default", Svc: "web", ID: "a"}
 	fail := func(output string) int64 {
 		return m.put(a.HealthKey(), `{"status":"CRITICAL","since_unix_ms":1000,"checks":{"db":"CRITICAL"},"reason":"`+output+`"}`)
@@ -65,7 +66,7 @@ func TestRefreshedOutputIsNoNewFailure(t *testing.T) {
 }
 
 func TestServiceTimelineShowsChangesOfRecords(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, a := startMember(t), registry.Ref{NS: "default", Svc: "web", ID: "a"}
 	m.put(a.InstanceKey(), record)
 	m.put(a.InstanceKey(), strings.Replace(record, "h1", "h2", 1))
@@ -83,7 +84,7 @@ func TestServiceTimelineShowsChangesOfRecords(t *testing.T) {
 }
 
 func TestServiceExplanationClaimsNoMoreThanItKnows(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, a := startMember(t), registry.Ref{NS: "default", Svc: "web", ID: "a"}
 	explain := func(who *member, q string) string { return kinds(get[Explanation](who, "explain/service?name="+q)) }
 	m.put(a.InstanceKey(), record)
@@ -111,7 +112,7 @@ func TestServiceExplanationClaimsNoMoreThanItKnows(t *testing.T) {
 }
 
 func TestExplanationsAndProblemsAgreeForAUserWhoMayNotReadHealth(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m, a := startMember(t), registry.Ref{NS: "default", Svc: "web", ID: "h1"}
 	m.commit(putInstanceOp("h1", "web", 0))
 	m.awaitServing("h1", 1)
@@ -133,14 +134,14 @@ func TestExplanationsAndProblemsAgreeForAUserWhoMayNotReadHealth(t *testing.T) {
 }
 
 func TestVanishedServiceIsExplainedByItsOriginalName(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := startMember(t)
 	m.put(hostrecord.VanishedKey("default", registry.Label("库存")), string(hostrecord.Encode(hostrecord.Vanished{})))
 	expect(t, "service.known_as", get[Explanation](m, "explain/service?name="+url.QueryEscape("库存")).Summary[0].Kind)
 }
 
 func TestInstanceTimelineShowsTheEffectsOfOtherInstances(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	const failing = `{"status":"CRITICAL"}`
 	m := startMember(t)
 	start := func(svc, policy string) (a, b registry.Ref) {

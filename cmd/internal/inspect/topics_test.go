@@ -6,9 +6,11 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/protocol/cursorvalue"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestAFailingSubscriberIsAProblemForThoseWhoMayReadItsCursor(t *testing.T) {
+	slot.Parallel(t)
 	m := startMember(t)
 	message := cursorvalue.Delivery{Position: cursorvalue.Position{Seq: 2, Revision: 2}}
 	once := cursorvalue.Value{}.Fail(message, "timeout", time.Now())

@@ -26,6 +26,7 @@ import (
 	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/rpc/v3electionpb"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
@@ -330,6 +331,7 @@ func verdict(message string) byte {
 // for a route or call that has no expected results in the tables above, so that someone must decide
 // who may use each new one.
 func TestMountedRoutesEnforceCallerPermissions(t *testing.T) {
+	slot.Parallel(t)
 	w, s := startTestMember(t)
 	if _, err := w.client.Put(t.Context(), "/app/k", "v"); err != nil {
 		t.Fatal(err)

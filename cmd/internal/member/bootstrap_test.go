@@ -11,6 +11,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // resolverOf returns a resolver backed by a test DNS server with the given records.
@@ -50,6 +51,7 @@ func resolverOf(t *testing.T, records ...string) *net.Resolver {
 }
 
 func TestSRVDiscoveryUsesURLsFromRecords(t *testing.T) {
+	slot.Parallel(t)
 	resolver := resolverOf(t,
 		"_etcd-server._tcp.example.test. 60 IN SRV 0 0 2380 a.example.test.", "a.example.test. 60 IN A 192.0.2.1",
 		"_etcd-server._tcp.example.test. 60 IN SRV 0 0 2380 b.example.test.", "b.example.test. 60 IN A 192.0.2.2",

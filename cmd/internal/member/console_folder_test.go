@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/cmd/internal/keysync"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // folderAnswer has the fields of the folder routes' responses that the tests read.
@@ -89,7 +90,7 @@ func exportOf(n int) string {
 }
 
 func TestFolderUndoAppliesOnlyWhatWasPreviewedAndCanBeReversed(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	w, _ := startTestMember(t)
 	w.putKey("/app/a", "1")
 	before := w.putKey("/app/b", "2")
@@ -134,7 +135,7 @@ func TestFolderUndoAppliesOnlyWhatWasPreviewedAndCanBeReversed(t *testing.T) {
 }
 
 func TestFolderImportReportsAPartialRun(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	w, _ := startTestMember(t)
 	const keys = 10_000 // more than fit in one transaction
 	file := exportOf(keys)
@@ -153,7 +154,7 @@ func TestFolderImportReportsAPartialRun(t *testing.T) {
 }
 
 func TestFolderImportStaysInsideItsFolder(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	w, _ := startTestMember(t)
 	lease, err := w.client.Grant(t.Context(), 600)
 	if err != nil {
@@ -193,7 +194,7 @@ func TestFolderImportStaysInsideItsFolder(t *testing.T) {
 }
 
 func TestFolderImportRefusesToPruneWhatTheFileNeverCovered(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	w, _ := startTestMember(t)
 	w.putKey("/app/shop/limit", "1")
 	w.putKey("/app/shopping/cart", "full")
@@ -211,7 +212,7 @@ func TestFolderImportRefusesToPruneWhatTheFileNeverCovered(t *testing.T) {
 }
 
 func TestFolderRoutesRunAsTheCaller(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	w, _ := startTestMember(t)
 	w.putKey("/app/k", "v")
 	w.putKey("/bank/k", "hidden")
@@ -251,7 +252,7 @@ func TestFolderRoutesRunAsTheCaller(t *testing.T) {
 func errorOf(_ any, err error) error { return err }
 
 func TestFolderRoutesRefuseBadAndLargeInput(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	w, _ := startTestMember(t)
 	megabyte := strings.Repeat("x", 1<<20)
 	for i := range 13 {

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/internal/protocol/relayed"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // loginAnswer has the fields of the responses that the tests read.
@@ -48,7 +49,7 @@ func (w *testMember) send(want int, as, method, path, body string) (a loginAnswe
 }
 
 func TestLoginCodeGivesItsCreatorsLoginOnce(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	w, _ := startTestMember(t)
 	create := func(want int, as string) string { return w.send(want, as, "POST", console.CodesPath, "").Code }
 	redeem := func(want int, code string) string {
@@ -91,7 +92,7 @@ func TestLoginCodeGivesItsCreatorsLoginOnce(t *testing.T) {
 }
 
 func TestLoginCodesExpireAndAreBounded(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	pass := func(name string) *authn.Pass {
 		s := auth.Restore(true, 9, []*authpb.User{{Name: []byte(name)}}, nil)
 		p, err := authn.NewPass(s, access.Caller{User: name, Revision: s.Revision})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/console"
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // browse sends a request with one header to the test's member, and returns the status after
@@ -34,6 +35,7 @@ func (w *testMember) browse(method, path, body, header, value string) int {
 }
 
 func TestTheConsoleAndItsAPIsRefuseOtherSitesAndHostNames(t *testing.T) {
+	slot.Parallel(t)
 	w, _ := startTestMember(t)
 	for _, c := range []struct {
 		method, path, header, value string
@@ -62,6 +64,7 @@ func TestTheConsoleAndItsAPIsRefuseOtherSitesAndHostNames(t *testing.T) {
 }
 
 func TestConsoleLoginFailuresAreDelayed(t *testing.T) {
+	slot.Parallel(t)
 	w, _ := startTestMember(t)
 	w.enableAuth()
 	var last time.Duration

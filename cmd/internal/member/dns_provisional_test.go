@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -114,6 +115,7 @@ func (r *restartTest) isolate() {
 }
 
 func TestRestartedMemberGivesOnlyPositiveAnswersAtOnce(t *testing.T) {
+	slot.Parallel(t)
 	r, etcd := newRestartTest(t, 3)
 	must.Have(etcd.UserAdd(t.Context(), "root", "secret"))(r)
 	must.Have(etcd.UserGrantRole(t.Context(), "root", "root"))(r)
@@ -140,6 +142,7 @@ func TestRestartedMemberGivesOnlyPositiveAnswersAtOnce(t *testing.T) {
 }
 
 func TestProvisionalDataIsRecentAndOnlyForDNS(t *testing.T) {
+	slot.Parallel(t)
 	r, _ := newRestartTest(t, 3)
 	r.isolate()
 	launch := func(age time.Duration) {
@@ -182,6 +185,7 @@ func (r *restartTest) wantUnavailable(method, path, body string) {
 }
 
 func TestOnlyMemberFailsNoLookupAfterACrash(t *testing.T) {
+	slot.Parallel(t)
 	r, _ := newRestartTest(t, 1)
 	r.first.Kill()
 	r.first.Launch(t)

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/musterhq/muster/core/ops"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/rpc/v3electionpb"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
@@ -100,6 +101,7 @@ func absent() map[string]string {
 // TestThePageOfEtcdsAPIIsTrue checks a running member against etcd's descriptors and metrics, and
 // checks that docs/reference/etcd-api.md is up to date. Pass -write to regenerate that page.
 func TestThePageOfEtcdsAPIIsTrue(t *testing.T) {
+	slot.Parallel(t)
 	w, _ := startTestMember(t)
 	differ, general, uncompared := differences(t)
 	calls, fields := described()

@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/linkstate"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -164,7 +165,7 @@ func (r explainRig) await(what, want string, look func() string) {
 }
 
 func TestExplainAgreesWithDNS(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	r := newExplainRig(t)
 	r.put(linkstate.NameKey, "here")
 	now := time.Now()

@@ -9,9 +9,11 @@ import (
 	"github.com/musterhq/muster/discovery/httpapi"
 	"github.com/musterhq/muster/internal/protocol/follow"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestHeardWaitsForTheFollowersOfTheService(t *testing.T) {
+	slot.Parallel(t)
 	w, _ := startTestMember(t)
 	check := func(err error) {
 		t.Helper()

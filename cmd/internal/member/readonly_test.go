@@ -5,9 +5,12 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestReadOnlyTokenReachesOnlyTheRoutesThatChangeNothing(t *testing.T) {
+	slot.Parallel(t)
 	w, _ := startTestMember(t)
 	w.enableAuth()
 	const login = "/v1/inspect/login"

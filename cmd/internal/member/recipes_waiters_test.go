@@ -12,10 +12,12 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
 
 func TestAStoppingMemberWithdrawsItsWaiters(t *testing.T) {
+	slot.Parallel(t)
 	var client *clientv3.Client
 	count := func() int64 {
 		r, err := client.Get(t.Context(), "job/", clientv3.WithPrefix())

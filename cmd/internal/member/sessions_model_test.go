@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/consulstate"
 	"github.com/musterhq/muster/internal/testutil/modeltest"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -18,7 +19,7 @@ import (
 // Each of them reads in one step and writes in a later one, or crashes in between. The model allows
 // the leaders to act late, but never early, and requires that they act in the end.
 func TestSessionLocksMatchTheModel(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	modeltest.Check(t, modeltest.Size{Steps: 300, Runs: 15}, func(t *testing.T, h *modeltest.History) (err error) {
 		synctest.Test(t, func(t *testing.T) {
 			m := &lockModel{sessionFixture: openSessionFixture(t), history: h, sessions: map[string]*modelSession{}}

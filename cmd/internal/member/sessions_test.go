@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -44,7 +45,7 @@ func openSessionFixture(t *testing.T) *sessionFixture {
 
 // testSessions runs a test while a reaper is at work.
 func testSessions(t *testing.T, test func(f *sessionFixture)) {
-	t.Parallel()
+	slot.Parallel(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := openSessionFixture(t)
 		f.elect()

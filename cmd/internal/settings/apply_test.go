@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -113,6 +114,7 @@ func rights(s sections) (allowed []string) {
 
 // Each round returns a random cluster to an earlier state, in runs that stop after their first step.
 func TestRandomClustersArePrintedAndRestored(t *testing.T) {
+	slot.Parallel(t)
 	r := newRig(t)
 	current := func() []string { return rights(must.Have(r.read(t.Context(), nil))(t).sections) }
 	earlier := []string{r.print()}
@@ -152,6 +154,7 @@ func TestRandomClustersArePrintedAndRestored(t *testing.T) {
 }
 
 func TestALeaverAndANewcomerGetNoRightThatTheyHaveInNeitherVersion(t *testing.T) {
+	slot.Parallel(t)
 	r := newRig(t)
 	file := func(read, holder string) string {
 		const format = "version: 1\nroles: {team: {read: %s}}\nholders: {%s: team}\nend: true\n"

@@ -11,11 +11,12 @@ import (
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
 func TestAPartialListOfQuotasIsRefused(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	ctx, m := t.Context(), membertest.Open(t)
 	root := Cluster{Client: m.EnableAuth(t, "review", "ann"), Timeout: time.Minute}
 	grant := &pb.AuthRoleGrantPermissionRequest{Name: "review", Perm: auth.AuditPermission()}

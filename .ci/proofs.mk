@@ -165,7 +165,7 @@ upgrades: $(PREVIOUS) ## Upgrade from the last release and go back, under load a
 
 third-parties: $(BIN)/bench-coredns ## Run unmodified third-party programs against real members (ONLY=regexp EXCEPT=regexp)
 	.ci/install all
-	$(GO) test ./internal/test/ecosystem -run '$(ONLY)' -skip '$(EXCEPT)' -v -count=1 -timeout 0 -args -all
+	$(GO) test ./internal/test/ecosystem -run '$(ONLY)' -skip '$(EXCEPT)' -v -count=1 -timeout 0 -parallel 2 -args -all
 
 ecosystem: third-parties ## Run third-parties, consul-differential and alerts
 	$(if $(filter .,$(ONLY)),$(MAKE) consul-differential TIME=2m)

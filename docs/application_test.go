@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // applicationName is the name under which the test binary acts as the service of the guides.
@@ -23,6 +25,7 @@ func TestMain(m *testing.M) {
 	if filepath.Base(os.Args[0]) == applicationName {
 		panic(serveApplication(os.Args[1:]))
 	}
+	slot.LiftLimit()
 	m.Run()
 }
 

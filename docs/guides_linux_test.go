@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 var secureBlock = regexp.MustCompile("(?s)```sh secure\n(.*?)```")
@@ -58,13 +59,13 @@ func hasTest(t *testing.T, page string) bool {
 
 // Each guide runs on h1, in place of that host's agent and services.
 func TestGuidesWorkOnAUsedCluster(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for _, page := range glob(t, "guides/*.md") {
 		if !hasTest(t, page) {
 			continue
 		}
 		t.Run(filepath.Base(page), func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			if page == "guides/sidecar.md" {
 				prereq.Programs(t, "python3")
 			}

@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // A step is one command of a page, with the output that the page shows for it.
@@ -71,6 +72,8 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 	}
 	program.HideProfiles()
 	program.UndoNohup()
+	slot.Parallel(t)
+
 	tested := 0
 	for _, page := range append(glob(t, "*/*.md"), glob(t, "../README*.md")...) {
 		steps := readSteps(t, page)
@@ -80,7 +83,7 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 		}
 		tested++
 		t.Run(filepath.Base(page), func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			prereq.Namespaces(t)
 			prereq.Programs(t, "curl", "dig", "jq", "script")
 			if page == "guides/config.md" {

@@ -14,7 +14,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -29,8 +31,15 @@ var programOutput = []string{
 const programsEnv = "MUSTERTEST_GUIDE_PROGRAMS"
 
 func TestTheGoProgramsRunInAnotherModule(t *testing.T) {
-	if os.Getenv(programsEnv) == "" {
-		t.Setenv(programsEnv, buildPrograms(t))
+	sandboxed := os.Getenv(programsEnv) != ""
+	if !sandboxed {
+		// Compile before the parallel tests start, because they measure time.
+		must.Do(t, os.Setenv(programsEnv, buildPrograms(t))) //nolint:usetesting // t.Setenv forbids parallel tests
+		t.Cleanup(func() { os.Unsetenv(programsEnv) })
+	}
+	slot.Parallel(t)
+
+	if !sandboxed {
 		runPrograms(t, []string{"MUSTER_ENDPOINTS=" + strings.Join(mustertest.Start(t, 1).Endpoints(), ",")})
 	}
 	cluster.WithProduction(t, func(p *cluster.Production) {

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // A reader follows a runbook on the production fixture.
@@ -217,14 +218,14 @@ var (
 )
 
 func TestRunbooksWorkOnAUsedCluster(t *testing.T) {
-	t.Parallel()
 	for _, page := range runbookPages {
 		t.Run(filepath.Base(page), func(t *testing.T) {
-			t.Parallel()
 			var from string
 			if page == "operate/upgrade.md" {
 				from = prereq.LastReleaseBinary(t)
 			}
+			slot.Parallel(t)
+
 			cluster.WithProductionOf(t, from, func(p *cluster.Production) {
 				r := &reader{Production: p, t: t, pasted: map[string]string{}}
 				due := maps.Clone(runbookEvents[page])
@@ -244,6 +245,9 @@ func TestRunbooksWorkOnAUsedCluster(t *testing.T) {
 			})
 		})
 	}
+	// This comes last, so that the last release is compiled before the parallel tests start. It
+	// takes no slot, because only the subtests remain.
+	t.Parallel()
 }
 
 func (r *reader) loseDisk(host string) {

@@ -10,10 +10,11 @@ import (
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestThePythonAndNodeProgramsRunWithLocalRoles(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Programs(t, "python3", "node")
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		const page = "guides/python-node.md"

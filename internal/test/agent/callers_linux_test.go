@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestRolesAreEnforcedAfterRebootDuringOutage(t *testing.T) {
@@ -60,7 +61,7 @@ func TestRolesAreEnforcedAfterRebootDuringOutage(t *testing.T) {
 }
 
 func TestAnonymousCallerDoesNotGetAgentIdentity(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	dir := t.TempDir()
 	for _, args := range []string{"pki init", "pki issue member m 127.0.0.1", "pki issue client root"} {
 		run(dir, strings.Fields(args)...)

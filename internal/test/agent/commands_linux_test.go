@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestDrainAndMaintenanceTakeAHostOutAndSIGTERMDoesNot(t *testing.T) {
@@ -67,7 +68,7 @@ func TestARefusedReloadChangesNothing(t *testing.T) {
 }
 
 func TestSinglePartCommandsListenOnlyForTheirPartAndWriteNoFiles(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	dir := t.TempDir()
 	p, err := program.Start(program.NewOutput(), dir, []string{"HOME=" + dir, "MUSTER_DATA_DIR=" + dir, "MUSTER_HTTP_LISTEN=127.0.0.1:0"}, muster,
 		"dns", "--endpoints=unix://absent", "--listen=127.0.0.1:0", "--metrics-listen=127.0.0.1:0")

@@ -16,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -24,13 +25,12 @@ const waitTimeout = time.Minute
 var muster string
 
 func TestMain(m *testing.M) {
-	flag.Set("test.parallel", "8") // the tests mostly wait for timers
 	flag.Parse()
 	goleak.VerifyTestMain(cluster.Suite{M: m, Binary: &muster})
 }
 
 func startCluster(t *testing.T, members int, flags ...string) *mustertest.Cluster {
-	t.Parallel()
+	slot.Parallel(t)
 	return mustertest.Start(t, members, append([]string{"--bcrypt-cost=4"}, flags...)...)
 }
 

@@ -23,11 +23,12 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/backupstatus"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
 func TestEveryRevisionIsRestoredExactly(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	kills, restores, commands := 3, 30, 1
 	if *killsFlag > 0 {
 		kills, restores, commands = *killsFlag, 1000, 5

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -20,7 +21,7 @@ func TestLosingAllMembersLosesSeconds(t *testing.T) {
 	if *killsFlag == 0 {
 		t.Skip("needs several intervals of the default length; run make backup-chaos")
 	}
-	t.Parallel()
+	slot.Parallel(t)
 	s := startSite(t)
 	s.startRunner()
 	s.awaitArchived(1)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/retry"
 	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -98,7 +99,7 @@ func restoreAlone(m *testcluster.Host) {
 }
 
 func TestOneMemberWithOtherDataLosesNoWrite(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	testcluster.WithProduction(t, func(p *testcluster.Production) {
 		p.Ctl("snapshot", "save", "/mnt/backup.db")
 		verify := writeEverywhere(t, p.Config())
@@ -127,7 +128,7 @@ func TestOneMemberWithOtherDataLosesNoWrite(t *testing.T) {
 }
 
 func TestARevertedFirstMemberLosesNoWrite(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	testcluster.WithNetwork(t, "", func(p *testcluster.Production) {
 		m1, laptop := p.AddHost("m1", "10.0.0.1"), p.AddHost("laptop", "10.0.0.50")
 		m1.Configure("MUSTER_INIT=10.0.0.1")
@@ -156,7 +157,7 @@ func TestARevertedFirstMemberLosesNoWrite(t *testing.T) {
 }
 
 func TestARestoredMemberThatHasSeenItsOldQuorumStaysBlockedUntilItIsReleased(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	testcluster.WithProduction(t, func(p *testcluster.Production) {
 		p.Ctl("snapshot", "save", "/mnt/backup.db")
 		m1, m2, laptop := p.Host("m1"), p.Host("m2"), p.Host("laptop")
@@ -194,7 +195,7 @@ func TestARestoredMemberThatHasSeenItsOldQuorumStaysBlockedUntilItIsReleased(t *
 }
 
 func TestWithoutAQuorumTheDataBeforeTheDamageIsRescued(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	testcluster.WithProduction(t, func(p *testcluster.Production) {
 		m1, laptop := p.Host("m1"), p.Host("laptop")
 		ctl := "muster ctl --endpoints " + m1.URL()

@@ -6,13 +6,14 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // exitTime is how soon supervisors and test harnesses expect a member to exit after SIGTERM.
 const exitTime = 1500 * time.Millisecond
 
 func TestLeaderTransfersLeadershipOnSIGTERM(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := startCluster(t, loopback(3))
 	l := newLoad(c, seed())
 	l.startClients(killLoad)

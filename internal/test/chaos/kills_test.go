@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // victims selects the members to kill.
@@ -62,7 +64,7 @@ func TestKillsLoseNoDataAndNeedNoRepair(t *testing.T) {
 func TestSingleMemberRecoversFromSIGKILL(t *testing.T) { killAtAnyMoment(t, 1, 6) }
 
 func killAtAnyMoment(t *testing.T, members, kills int) {
-	t.Parallel()
+	slot.Parallel(t)
 	seed := seed()
 	t.Logf("%d kills, seed %d", kills, seed)
 	rng := rand.New(rand.NewPCG(seed, 1))

@@ -49,7 +49,7 @@ type load struct {
 	mu struct {
 		sync.Mutex
 		ops      []op
-		slots    [slots]slot
+		slots    [slots]slotState
 		last     time.Duration // time of the last acknowledged write
 		gaps     []gap
 		ballast  int // number of values that writeBallast has written
@@ -57,8 +57,8 @@ type load struct {
 	}
 }
 
-// A slot tracks one contended key.
-type slot struct{ generation, ops, unknowns int }
+// A slotState tracks one contended key.
+type slotState struct{ generation, ops, unknowns int }
 
 // A gap is an interval without an acknowledged write.
 type gap struct{ from, to time.Duration }
@@ -231,7 +231,7 @@ func (l *load) record(o op) {
 			s.unknowns++
 		}
 		if s.ops >= opsPerKey || s.unknowns >= unknownsPerKey {
-			*s = slot{generation: s.generation + 1}
+			*s = slotState{generation: s.generation + 1}
 		}
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/registry"
 	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -79,6 +80,7 @@ type registryRun struct {
 }
 
 func TestRegistryUnderFaults(t *testing.T) {
+	slot.Parallel(t)
 	agents, services, lasts := 6, 10, registryTime
 	if *registryFlag > 0 {
 		agents, services, lasts = 20, 100, *registryFlag

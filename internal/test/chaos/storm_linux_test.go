@@ -11,6 +11,7 @@ import (
 	"time"
 
 	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // A storm injects every kind of fault into a cluster that is under load and runs in Linux
@@ -46,7 +47,7 @@ func (s *storm) logf(format string, args ...any) {
 }
 
 func TestStormOfFaultsInNamespaces(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	seed := seed()
 	if !sandbox(t, seed) {
 		return

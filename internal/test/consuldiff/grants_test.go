@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 const (
@@ -91,7 +93,7 @@ func TestCallersWithNarrowGrantsAreAnsweredAlike(t *testing.T) {
 	if *control || *replay != "" {
 		t.Skip("-control and -replay apply to the comparison without ACLs")
 	}
-	t.Parallel()
+	slot.Parallel(t)
 	g := &rig{consul: startConsulWithGrants(t), muster: startMusterWithGrants(t), rules: rules(), needed: map[*rule]bool{}, reported: map[string]bool{}}
 	n, start := uint64(0), time.Now()
 	for ; n < 2 || time.Since(start) < *duration; n++ {

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 var (
@@ -90,7 +91,7 @@ func (g *rig) checkFile(t *testing.T, path string) {
 }
 
 func TestConsulAndMusterAnswerAlike(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	g := newRig(t)
 	if *replay != "" {
 		g.checkFile(t, *replay)

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/rpc/v3electionpb"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
@@ -44,6 +45,7 @@ func TestMain(m *testing.M) {
 	flag.DurationVar(&opts.time, "time", time.Minute, "duration of the run")
 	flag.IntVar(&opts.workers, "workers", 2, "how many pairs of servers run side by side")
 	flag.IntVar(&opts.members, "members", 1, "how many members Muster has; each request goes to the next one")
+	slot.LiftLimit()
 	goleak.VerifyTestMain(m)
 }
 

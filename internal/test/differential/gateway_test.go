@@ -16,6 +16,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // gatewayFile holds a request for every route of the JSON gateway, with the response of etcd 3.7.3.
@@ -23,6 +24,7 @@ import (
 const gatewayFile = "testdata/gateway-etcd-3.7.3.txt"
 
 func TestTheGatewayAnswersAsEtcdDid(t *testing.T) {
+	slot.Parallel(t)
 	name, command := "muster", []string{opts.etcd}
 	if opts.etcd == "" {
 		command = musterCommand(t)

@@ -14,6 +14,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // goldenFile holds recorded responses of etcd 3.7.3. Its lines are:
@@ -90,6 +92,7 @@ func TestRecordWhatEtcdAnswers(t *testing.T) {
 }
 
 func TestMusterMatchesRecordedEtcdResponses(t *testing.T) {
+	slot.Parallel(t)
 	all := readGolden(t)
 	ours, err := startServer(t.Context(), "muster", musterCommand(t), scratch(t), 1)
 	if err != nil {

@@ -18,6 +18,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // Muster and etcd must each restore the complete cluster state from the other's snapshot.
@@ -57,6 +58,7 @@ func TestASnapshotWithUsersAndLeasesGoesBothWays(t *testing.T) {
 const savedByEtcd = "testdata/saved-by-etcd-*.db.gz"
 
 func TestSnapshotsOfEarlierEtcdVersionsRestore(t *testing.T) {
+	slot.Parallel(t)
 	files, err := filepath.Glob(savedByEtcd)
 	if err != nil || len(files) < 3 {
 		t.Fatalf("snapshots of etcd 3.5, 3.6 and 3.7: %v, %v", files, err)

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // The kernel prefers a temporary address as the source for every other address of the subnet.
@@ -15,6 +17,7 @@ until ip addr show temporary -tentative | grep -q fd00; do sleep 0.1; done
 `
 
 func TestWildcardNameServerHasTheHostsStableAddresses(t *testing.T) {
+	slot.Parallel(t)
 	got := runIsolated(t, privacyAddresses+`
 $0 dns --listen 0.0.0.0:54 > v4.log 2>&1 &
 $0 dns --listen :55 > both.log 2>&1 &

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // consulPort is an agent that serves Consul's API.
@@ -119,21 +120,20 @@ func servePage(t *testing.T, text string) string {
 }
 
 func TestConsulsGoClient(t *testing.T) {
-	requireAll(t) // building the client is slow
-	t.Parallel()
+	requireAll(t) // building the client is slow, and would disturb parallel tests
 	onBothAgents(t, func(_ *testing.T, c consulPort) { c.run("go", "test", "-vet=off", "-count=1", ".") })
 }
 
 func TestConsulsNodeClient(t *testing.T) {
 	prereq.File(t, "testdata/consul/node_modules/consul")
-	t.Parallel()
+	slot.Parallel(t)
 	onBothAgents(t, func(t *testing.T, c consulPort) { c.run(prereq.Program(t, "node"), "client.js", c.port()) })
 }
 
 // The Python client sends its writes as GET requests, which Consul itself no longer accepts.
 func TestConsulsPythonClient(t *testing.T) {
 	prereq.File(t, "/usr/lib/python3/dist-packages/consul/std.py")
-	t.Parallel()
+	slot.Parallel(t)
 	onOpenAndSecure(t, runPythonClient)
 }
 
@@ -143,7 +143,7 @@ func runPythonClient(t *testing.T, member testEndpoint) {
 }
 
 func TestConsulCallsOfFabioSpringAndRegistrator(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	calls, err := os.ReadFile("testdata/consul/calls.txt")
 	if err != nil {
 		t.Fatal(err)
@@ -160,7 +160,7 @@ func TestConsulCallsOfFabioSpringAndRegistrator(t *testing.T) {
 // Debian builds Prometheus without consul_sd, so this test uses the conda-forge build.
 func TestConsulDiscoveryOfPrometheus(t *testing.T) {
 	requireAll(t)
-	t.Parallel()
+	slot.Parallel(t)
 	onOpenAndSecure(t, runPrometheus)
 }
 
@@ -183,7 +183,7 @@ func runPrometheus(t *testing.T, member testEndpoint) {
 
 func TestConsulProvidersOfTraefik(t *testing.T) {
 	requireAll(t)
-	t.Parallel()
+	slot.Parallel(t)
 	onOpenAndSecure(t, runTraefik)
 }
 
@@ -214,7 +214,7 @@ func runTraefik(t *testing.T, member testEndpoint) {
 // the same output.
 func TestConsulTemplateAndTheAgentRenderTheSame(t *testing.T) {
 	requireAll(t)
-	t.Parallel()
+	slot.Parallel(t)
 	onOpenAndSecure(t, runConsulTemplate)
 }
 
@@ -257,7 +257,7 @@ func runConsulTemplate(t *testing.T, member testEndpoint) {
 // The agent must make each call with the caller's identity. In this test the agent logs in as root,
 // so a forbidden call would succeed if the agent used its own identity.
 func TestConsulCallersActAsThemselves(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	member := startEndpoint(t, "secret")
 	ctl := func(lines ...string) {
 		t.Helper()
@@ -293,7 +293,7 @@ func TestConsulCallersActAsThemselves(t *testing.T) {
 }
 
 func TestConsulClientsAndTemplatesSeeALinkedDataCentre(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	us, eu := startEndpoint(t, ""), startEndpoint(t, "")
 	here := startConsulPort(t, us, `templates: [{contents: '{{range service "web@eu"}}{{.Port}}{{end}}', dest: out}]`)
 	there := startConsulPort(t, eu, "")

@@ -6,12 +6,13 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // Consul and the agent read the same directory, and both reload it on `consul reload`.
 func TestConsulsDirectoryMeansTheSame(t *testing.T) {
 	requireAll(t)
-	t.Parallel()
+	slot.Parallel(t)
 	dir := t.TempDir()
 	theirs := consulPort{t: t, addr: cluster.FreeAddr(t), dir: t.TempDir()}
 	write(t, dir, "consul.hcl", fmt.Sprintf(`

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // TestConsulMigrationLosesNothing runs the commands of the migration guide against a real Consul
@@ -57,13 +58,13 @@ func migrationSteps(t *testing.T, replace ...string) map[string]string {
 
 // TestCopyAndCompareWithConsul checks what `muster from-consul` leaves alone, and what it reports.
 func TestCopyAndCompareWithConsul(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	runScenario(t, t.TempDir(), "copy.sh", "CONSUL="+findConsul(t))
 }
 
 // TestAFailoverByTagsIsReportedOrFollowed also checks the guide's roles and token.
 func TestAFailoverByTagsIsReportedOrFollowed(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	dir := t.TempDir()
 	for name, script := range migrationSteps(t, "/etc/consul.d", "consul.d", "/opt/consul", "consul-data") {
 		write(t, dir, name, script)

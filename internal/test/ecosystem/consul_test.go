@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // findConsul returns the path of Consul, from .ci/install or PATH.
@@ -20,6 +21,7 @@ func findConsul(t *testing.T) string {
 // a real Consul server and in a Muster member, and copies Consul's keys to the member. Consul's own
 // client must then export the same file from both.
 func TestConsulMigrationGuide(t *testing.T) {
+	slot.Parallel(t)
 	const page = "operate/from-consul.md"
 	prereq.Namespaces(t)
 	prereq.Programs(t, "dig", "jq", "python3")

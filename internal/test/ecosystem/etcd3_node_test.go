@@ -10,11 +10,13 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // The newest release of npm's etcd3 ships no tests, so this test runs the last published test suite
 // against that release.
 func TestNodesEtcd3PassesItsOwnSuite(t *testing.T) {
+	slot.Parallel(t)
 	node := prereq.Program(t, "node")
 	modules, err := filepath.Abs("testdata/node/node_modules")
 	if err != nil {

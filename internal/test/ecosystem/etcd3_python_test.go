@@ -7,10 +7,12 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // Debian's python3-etcd3 package ships no tests, so a script exercises the library's features.
 func TestPythonEtcd3Features(t *testing.T) {
+	slot.Parallel(t)
 	prereq.File(t, "/usr/lib/python3/dist-packages/etcd3/__init__.py")
 	forEachEndpoint(t, func(t *testing.T, e testEndpoint, plain bool) {
 		host, port, err := net.SplitHostPort(e.addr)

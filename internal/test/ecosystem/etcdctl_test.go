@@ -5,10 +5,12 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
 func TestDebiansEtcdctlReadsWhatItWrote(t *testing.T) {
+	slot.Parallel(t)
 	etcdctl := prereq.OldEtcdctl(t)
 	member := mustertest.Start(t, 1).Endpoints()[0]
 	run := func(args ...string) string {

@@ -7,10 +7,11 @@ import (
 
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestHAProxyFindsAllInstancesOverUDP(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	const instances = 30
 	path := prereq.Program(t, "haproxy")
 	register, port := startRegistry(t)

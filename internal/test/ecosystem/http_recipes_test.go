@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
@@ -21,6 +22,7 @@ import (
 // authenticate. The test fills the queue and holds the lock until both clients are waiting for the
 // lock.
 func TestPythonAndShellShareAQueueAndALockOverHTTP(t *testing.T) {
+	slot.Parallel(t)
 	python := prereq.Program(t, "/usr/bin/python3")
 	prereq.Program(t, "curl")
 	prereq.Program(t, "jq")

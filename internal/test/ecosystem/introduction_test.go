@@ -17,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -25,9 +26,10 @@ import (
 //
 //	go test ./internal/test/ecosystem -run TestTheIntroduction/etcdctl -rewrite
 func TestTheIntroductionOutputMatches(t *testing.T) {
+	slot.Parallel(t)
 	for _, who := range []string{"etcdctl", "muster ctl"} {
 		t.Run(who, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			command := muster + " ctl"
 			if who == "etcdctl" {
 				command = prereq.OldEtcdctl(t)

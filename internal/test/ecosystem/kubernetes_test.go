@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // kinds maps object kinds to API paths. Two are built in, and the test defines the third.
@@ -33,6 +34,7 @@ const trees = `{"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResource
 // in turn while objects are written, listed and watched. No object may be lost, no watch may miss a
 // change, and lists must come from the watch cache.
 func TestKubernetesObjectsSurviveRollingRestart(t *testing.T) {
+	slot.Parallel(t)
 	server := prereq.Installed(t, "kubernetes/bin/kube-apiserver")
 	each, page := 16, 5
 	if *all {

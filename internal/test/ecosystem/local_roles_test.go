@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // localRoles sets up a new secure cluster so that the programs on its hosts need no credentials. They may
@@ -73,7 +74,7 @@ func inOpenAndSecureScripts(t *testing.T, test func(t *testing.T, env ...string)
 }
 
 func TestLocalRolesHaveNoDeadEnds(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Programs(t, "curl")
 	member, etcd := startSecure(t), cluster.FreeAddr(t)
 	c := startConsulPort(t, member, "", "--etcd-listen", etcd)

@@ -20,6 +20,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -79,6 +80,7 @@ func dashboardQueries(t *testing.T) []string {
 }
 
 func TestPrometheusAcceptsAlertsAndDashboardQueries(t *testing.T) {
+	slot.Parallel(t)
 	promtool := prereq.Program(t, "promtool")
 	// promtool checks only rules, so wrap each query in a recording rule.
 	var rules strings.Builder
@@ -138,6 +140,7 @@ var mayStayZero = []string{
 }
 
 func TestMonitoredMetricsChange(t *testing.T) {
+	slot.Parallel(t)
 	wanted := slices.Clone(mixin)
 	for _, a := range alerts(t) {
 		wanted = append(wanted, metricsOf(a.Expr)...)

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // The template has no check, as in the guide, so an invalid file is installed and must be replaced.
@@ -44,7 +45,7 @@ func TestNginxSurvivesAnInvalidSetting(t *testing.T) {
 		prereq.Missing(t, "only a file of root's may name commands", "run the tests as root")
 	}
 	prereq.Programs(t, "nginx")
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		laptop, hosts := p.Host("laptop"), []*cluster.Host{p.Host("h1"), p.Host("h2")}
 		awaitPage := func(h *cluster.Host, want string) { h.Await("curl -fsS 127.0.0.1 | grep -x " + want) }

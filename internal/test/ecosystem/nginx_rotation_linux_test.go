@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 const nginxTLSSetup = `mkdir /etc/nginx /var/lib/nginx
@@ -43,7 +44,7 @@ func TestNginxSurvivesABadValueARotationAndRestarts(t *testing.T) {
 		prereq.Missing(t, "only a file of root's may name commands", "run the tests as root")
 	}
 	prereq.Programs(t, "nginx", "openssl")
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		laptop, h := p.Host("laptop"), p.Host("h1")
 		rotate := func(name string) { laptop.Run(fmt.Sprintf(rotateCertificate, name)) }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // nomadConfig keeps Nomad from contacting HashiCorp and the clouds' metadata addresses. Nomad logs
@@ -117,7 +118,7 @@ echo stopped`
 // differ again.
 func TestNomadRegistersItsServicesOnce(t *testing.T) {
 	requireAll(t)
-	t.Parallel()
+	slot.Parallel(t)
 	inOpenAndSecureScripts(t, runNomad)
 }
 

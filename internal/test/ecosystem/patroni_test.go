@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -31,6 +32,7 @@ type database struct {
 }
 
 func TestPatroniElectsAPrimary(t *testing.T) {
+	slot.Parallel(t)
 	members := mustertest.Start(t, 3)
 	first := startDatabase(t, "first", members.Endpoints())
 	first.awaitRole(t, "primary")

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func (p *podman) flag() string { return "--docker-host=tcp://" + p.proxy.Listener.Addr().String() }
@@ -24,7 +25,7 @@ func (p *podman) flag() string { return "--docker-host=tcp://" + p.proxy.Listene
 // The test registers a hundred services from ten containers, or from a hundred containers with
 // -all. Half of the containers use the labels of the Registrator project.
 func TestLostContainerEventsLeaveNoStaleInstances(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	engine, h := startPodman(t), newSourceHost(t)
 	engine.faults = rand.New(rand.NewPCG(1, 2))
 	n := 10
@@ -85,7 +86,7 @@ func TestLostContainerEventsLeaveNoStaleInstances(t *testing.T) {
 }
 
 func TestEventsAloneRegisterDrainAndRemoveAContainer(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	engine, h := startPodman(t), newSourceHost(t)
 	engine.simulate(engine.create("typo", map[string]string{"muster.prot": "80"}, nil), "start", "")
 	h.start(nil, engine.flag(), "--docker-resync=1h", "--service={name: beside, checks: [{container: web}]}")

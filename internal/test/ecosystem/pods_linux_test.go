@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 var podCount = flag.Int("pods", 0, "number of pods with which to run TestFullNodeCosts, as make bench-pods does")
@@ -23,7 +25,7 @@ const (
 
 // The steps share one API server, because it is slow to start. Each removes the pods that it adds.
 func TestAgentRegistersItsNodesPods(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	withKubeNode(t, func(n *kubeNode) {
 		n.await("muster ctl node list", `n1.*\bup\b`)
 		n.await("muster ctl get /muster/hosts/n1", `"expire_with_lease":true`)

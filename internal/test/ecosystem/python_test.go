@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
@@ -25,6 +26,7 @@ func python(t *testing.T, env []string, args ...string) {
 }
 
 func TestPythonEtcdReadsWritesWatchesAndLocks(t *testing.T) {
+	slot.Parallel(t)
 	prereq.File(t, "/usr/lib/python3/dist-packages/etcd/client.py")
 	python(t, nil, append([]string{"testdata/python-etcd.py"}, mustertest.Start(t, 3).Endpoints()...)...)
 }
@@ -32,6 +34,7 @@ func TestPythonEtcdReadsWritesWatchesAndLocks(t *testing.T) {
 // The program in docs/reference/json.md runs unmodified and waits while another client holds its
 // lock.
 func TestDocumentedPythonReadsAndLocks(t *testing.T) {
+	slot.Parallel(t)
 	python := prereq.Program(t, "python3")
 	client := mustertest.Start(t, 1).Client()
 	session, err := sdk.NewSession(t.Context(), client)
@@ -62,6 +65,7 @@ func TestDocumentedPythonReadsAndLocks(t *testing.T) {
 
 // This test runs the example in docs/guides/login.md as root.
 func TestDocumentedPythonLogsIn(t *testing.T) {
+	slot.Parallel(t)
 	python, e := prereq.Program(t, "python3"), startEndpoint(t, "open sesame")
 	if out, err := exec.CommandContext(t.Context(), muster, "pki", "--dir", e.pki, "issue", "client", "anne").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)

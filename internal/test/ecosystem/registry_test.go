@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -57,6 +58,7 @@ func fetch(t *testing.T, url string) string {
 }
 
 func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
+	slot.Parallel(t)
 	curl := prereq.Program(t, "curl")
 	member := mustertest.Start(t, 1).Endpoints()[0]
 	var lease, rev, id string
@@ -207,6 +209,7 @@ func TestAGeneratedClientSpeaksToTheRegistry(t *testing.T) {
 
 // A browser's EventSource reconnects automatically and sends the last event ID it received.
 func TestChromiumsEventSourceFollowsAServiceOverARestart(t *testing.T) {
+	slot.Parallel(t)
 	chromium := prereq.Program(t, "chromium")
 	seen := make(chan string, 100)
 	var member string
@@ -264,6 +267,7 @@ func TestChromiumsEventSourceFollowsAServiceOverARestart(t *testing.T) {
 
 // The helpers in docs/reference/http.md must also handle responses without a body.
 func TestDocumentedHelpersAcceptEmptyResponse(t *testing.T) {
+	slot.Parallel(t)
 	member, dir := mustertest.Start(t, 1).Endpoints()[0], t.TempDir()
 	for _, l := range []struct{ language, program, file, end, call string }{
 		{"python", "python3", "hello.py", "def announce", `print(muster("DELETE", "/v1/services/web/instances/one"))`},
@@ -319,6 +323,7 @@ func codeBlockIn(t *testing.T, page, language string) string {
 // The programs in docs/reference/http.md run unmodified, register themselves and find each other.
 // Debian's Prometheus scrapes them with the configuration from that page.
 func TestDocumentedServicesFindEachOtherAndAreScraped(t *testing.T) {
+	slot.Parallel(t)
 	prometheus := prereq.Program(t, "prometheus")
 	member := mustertest.Start(t, 1).Endpoints()[0]
 	var services []string

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // startSignedRoot serves a signed root zone without top-level domains, so that, like the real one,
@@ -67,6 +69,7 @@ func startSignedRoot(t *testing.T) (string, *dns.DNSKEY) {
 // A validating resolver may use a cached proof that "internal" does not exist to deny all names
 // below it (RFC 8020 and RFC 8198).
 func TestValidatingResolversAnswerAfterOtherLookups(t *testing.T) {
+	slot.Parallel(t)
 	_, port := startRegistry(t)
 	root, key := startSignedRoot(t)
 	ds := key.ToDS(dns.SHA256)

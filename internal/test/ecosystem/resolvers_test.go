@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -217,21 +218,25 @@ func checkLookups(t *testing.T, resolver string) {
 }
 
 func TestUnboundForwardsToMember(t *testing.T) {
+	slot.Parallel(t)
 	_, port := startRegistry(t)
 	checkLookups(t, unbound.run(t, port, nil))
 }
 
 func TestBINDForwardsToMember(t *testing.T) {
+	slot.Parallel(t)
 	_, port := startRegistry(t)
 	checkLookups(t, bind.run(t, port, nil))
 }
 
 func TestDnsmasqForwardsToMember(t *testing.T) {
+	slot.Parallel(t)
 	_, port := startRegistry(t)
 	checkLookups(t, dnsmasq.run(t, port, nil))
 }
 
 func TestMemberForwardsOtherNamesToDnsmasq(t *testing.T) {
+	slot.Parallel(t)
 	other := dnsmasq.run(t, "8600", func(string) string { return "address=/printer.example/10.9.9.9\n" })
 	_, port := startRegistry(t, "--dns-forward", other)
 	m := lookup(t, "127.0.0.1:"+port, "printer.example.", dns.TypeA)
@@ -248,6 +253,7 @@ func TestCoreDNSForwardsToMember(t *testing.T) {
 
 // A sidecar's drain and its return rely on a TTL of one second.
 func TestTheGuidesResolversKeepAShortTTL(t *testing.T) {
+	slot.Parallel(t)
 	port := freePort(t)
 	members := mustertest.Start(t, 1, "--dns-listen", "127.0.0.1:"+port)
 	in := registry.Instance{NS: registry.DefaultNamespace, Svc: "web", ID: "a", DNSTTLHint: 1}
@@ -279,6 +285,7 @@ func TestTheGuidesResolversKeepAShortTTL(t *testing.T) {
 
 // Unbound first asks for a name's address, and would follow a CNAME instead of asking for SRV.
 func TestUnboundReturnsSRVRecordsOfHostNames(t *testing.T) {
+	slot.Parallel(t)
 	register, port := startRegistry(t)
 	register("orders", "a", "web-1.web.default.svc.muster.internal")
 	register("orders", "b", "web-2.web.default.svc.muster.internal")
@@ -401,6 +408,7 @@ for i in $(seq 200); do $0 ctl service show web 2> /dev/null | grep -q PASSING &
 
 // Both C libraries query A and AAAA records together. musl fails if either query returns NXDOMAIN.
 func TestGlibcAndMuslResolveAService(t *testing.T) {
+	slot.Parallel(t)
 	program := prereq.MuslLookup(t)
 	got := runIsolated(t, "getent ahostsv4 web.svc.muster.internal | grep STREAM; "+program+" web.svc.muster.internal")
 	if f := strings.Fields(got); len(f) < 3 || f[0] != "127.0.0.1" || f[len(f)-1] != "127.0.0.1" {

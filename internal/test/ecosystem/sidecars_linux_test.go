@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -39,6 +40,7 @@ def app(environ, start_response):
 `
 
 func TestReplacingSidecarsLosesNoRequest(t *testing.T) {
+	slot.Parallel(t)
 	prereq.Programs(t, "gunicorn", "haproxy", "curl")
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		m1 := p.Host("m1")

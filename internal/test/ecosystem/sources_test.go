@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -116,7 +117,7 @@ func (h *sourceHost) expectStatus(code int, request string) {
 }
 
 func TestServiceDirectoryIsWatchedAndBadFileIsHarmless(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	h, dir := newSourceHost(t), t.TempDir()
 	write(t, dir, "web.yaml", "name: web\nports: {http: 80}")
 	write(t, dir, "web.yaml.bak", "name: old")
@@ -152,7 +153,7 @@ func TestServiceDirectoryIsWatchedAndBadFileIsHarmless(t *testing.T) {
 }
 
 func TestAgentAPINeitherRunsCommandsNorLendsPermissions(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	h := newSourceHost(t)
 	for _, command := range []string{
 		"user add root:p", "role add root", "user grant-role root root", "user add ann:p", "role add web", "user grant-role ann web",
@@ -203,7 +204,7 @@ func TestAgentAPINeitherRunsCommandsNorLendsPermissions(t *testing.T) {
 }
 
 func TestASidecarRegistersItsPodAndFollowsAServiceElsewhere(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	h := newSourceHost(t)
 	write(t, h.dir, "annotations", "kubernetes.io/config.source=\"api\"\nmuster.check.alias=\"db\"\nmuster.name=\"web\"\nmuster.port=\"8080\"")
 	h.start([]string{"POD_NAME=h1", "POD_NAMESPACE=shop", "POD_IP=10.1.0.7"}, "--kubernetes-annotations=annotations")
@@ -219,7 +220,7 @@ func TestASidecarRegistersItsPodAndFollowsAServiceElsewhere(t *testing.T) {
 }
 
 func TestReloadDropsNoQueuedDatagrams(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	h, at := newSourceHost(t), cluster.FreeAddr(t)
 	write(t, h.dir, "web.yaml", "name: web\nports: {http: 80}")
 	h.start(nil, "--services-dir=.", "--dns-listen="+at)

@@ -9,11 +9,12 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestTemplatesUpdateFilesAndReportStatus(t *testing.T) {
 	prereq.Root(t) // only a file of root's may name commands
-	t.Parallel()
+	slot.Parallel(t)
 	member := startEndpoint(t, "")
 	c := startConsulPort(t, member, `templates:
   - {contents: '[{{range service "web"}}{{.ID}}{{end}}]', dest: backends}

@@ -13,11 +13,12 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
 func TestDeadProgramsBecomeSuspectAndKeepTheirLeases(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := cluster.New(t, muster, cluster.Loopback, 1)
 	pki := cluster.NewPKI(t, "m1")
 	pki.Run(t, "issue", "client", "app")
@@ -49,7 +50,7 @@ func TestDeadProgramsBecomeSuspectAndKeepTheirLeases(t *testing.T) {
 }
 
 func TestADeathIsNoticedAfterAPasswordWasSetAgain(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := cluster.New(t, muster, cluster.Loopback, 1)
 	c.StartAll(t)
 	member, agent := c.Members[0].Client, cluster.FreeAddr(t)
@@ -79,7 +80,7 @@ func TestADeathIsNoticedAfterAPasswordWasSetAgain(t *testing.T) {
 }
 
 func TestARelayThatEndsTakesNoProgramOut(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := cluster.New(t, muster, cluster.Loopback, 1)
 	c.StartAll(t)
 	member, agent := c.Members[0].Client, cluster.FreeAddr(t)
@@ -108,7 +109,7 @@ func TestARelayThatEndsTakesNoProgramOut(t *testing.T) {
 }
 
 func TestSidecarsBecomeSuspectBehindAnAgentAndWithTheirMember(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := cluster.New(t, muster, cluster.Loopback, 3)
 	c.StartAll(t)
 	o := observe(t, sdk.Config{Endpoints: []string{c.Members[0].Client}})

@@ -9,11 +9,12 @@ import (
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
 func TestOnlyNamedNodesCountAsHostsWhenProgramsExpire(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := cluster.New(t, muster, cluster.Loopback, 1)
 	c.StartAll(t)
 	member := c.Members[0]

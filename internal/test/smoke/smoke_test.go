@@ -16,6 +16,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 const timeout = 30 * time.Second
@@ -28,6 +29,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestKeysServicesAndLocksSurviveAKilledLeader(t *testing.T) {
+	slot.Parallel(t)
 	s := &site{t, cluster.New(t, muster, "127.0.0.1", 3)}
 	s.StartAll(t)
 	s.requireOutput("put colour red", "OK")

@@ -3,10 +3,12 @@ package registrar
 import (
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestOnlyAServerThatExitsCleanlyAtOnceIsSaidToDaemonize(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	s := startServer(t)
 	for flags, want := range map[string]bool{
 		"--port 80 -- true": true, "--port 80 -- false": false, "--worker -- true": false,

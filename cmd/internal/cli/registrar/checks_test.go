@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/must"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	lib "github.com/musterhq/muster/registrar"
 )
 
@@ -77,7 +78,7 @@ func TestALonePortIsNamedIfAPlainHTTPCheckRequestsIt(t *testing.T) {
 }
 
 func TestTheSidecarRunsGRPCAndTLSChecks(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	secure := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer secure.Close()
 	l, app, status := must.Get(net.Listen("tcp", "127.0.0.1:0")), grpc.NewServer(), health.NewServer()
@@ -97,7 +98,7 @@ func TestTheSidecarRunsGRPCAndTLSChecks(t *testing.T) {
 }
 
 func TestTheReaperLeavesAnExecCheckItsResult(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	s := startServer(t)
 	w := watch(t, s)
 	runs := filepath.Join(t.TempDir(), "runs")

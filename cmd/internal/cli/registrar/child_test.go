@@ -4,6 +4,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // reportingWorker is shell code for a child process that reports its first signal and exits.
@@ -11,7 +13,7 @@ const reportingWorker = `(trap 'echo worker got hup; exit' HUP; trap 'echo worke
 	echo worker runs; for i in $(seq 1200); do sleep 0.05; done) & `
 
 func TestOnlyAReloadSparesTheWorkers(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	const server = "trap 'echo reloaded' HUP; " + reportingWorker + "while :; do sleep 0.05; done"
 	p := launch(t, "registrar", wrap(nil, server)...)
 	p.await(t, "worker runs")
@@ -25,7 +27,7 @@ func TestOnlyAReloadSparesTheWorkers(t *testing.T) {
 }
 
 func TestAScriptThatDiesOfSIGHUPLeavesNoProgramBehind(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for _, trap := range []string{"", "trap 'exit 1' HUP; "} {
 		p := launch(t, "registrar", wrap(nil, trap+reportingWorker+"wait")...)
 		p.await(t, "worker runs")
@@ -36,7 +38,7 @@ func TestAScriptThatDiesOfSIGHUPLeavesNoProgramBehind(t *testing.T) {
 }
 
 func TestAStopAfterAReloadLetsTheWorkersFinish(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	// The worker outlives the sidecar, whose process ID is $PPID.
 	const worker = `(trap '' TERM; trap 'echo worker got hup; exit' HUP; echo worker runs
 		while kill -0 $PPID; do sleep 0.05; done; echo worker got nothing) & `

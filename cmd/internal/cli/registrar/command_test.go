@@ -19,6 +19,7 @@ import (
 
 	"github.com/musterhq/muster/internal/registry"
 	testprogram "github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	lib "github.com/musterhq/muster/registrar"
 )
 
@@ -48,6 +49,7 @@ func TestMain(m *testing.M) {
 	}
 	testprogram.HideProfiles()
 	testprogram.UndoNohup()
+	slot.LiftLimit()
 	os.Exit(m.Run())
 }
 
@@ -172,6 +174,7 @@ func wrap(extra []string, script string) []string {
 }
 
 func TestTheExitCodeIsTheCommands(t *testing.T) {
+	slot.Parallel(t)
 	for script, want := range map[string]int{"exit 0": 0, "exit 3": 3, "kill -9 $$": 137} {
 		if got := launch(t, "registrar", wrap(nil, script)...).end(t); got != want {
 			t.Errorf("%s: %d, want %d", script, got, want)
@@ -184,6 +187,7 @@ func TestTheExitCodeIsTheCommands(t *testing.T) {
 }
 
 func TestSignalsGoToTheCommandAndTermOnlyAfterTheDrain(t *testing.T) {
+	slot.Parallel(t)
 	p := launch(t, "registrar", wrap([]string{"--stop-timeout", "1s"},
 		`trap 'echo got usr1' USR1; trap 'echo got hup' HUP; trap 'echo got term; exit 7' TERM; echo up; while :; do sleep 0.05; done`)...)
 	p.await(t, "up")
@@ -201,6 +205,7 @@ func TestSignalsGoToTheCommandAndTermOnlyAfterTheDrain(t *testing.T) {
 }
 
 func TestASecondSignalDoesNotWaitAndAThirdKills(t *testing.T) {
+	slot.Parallel(t)
 	p := launch(t, "registrar", wrap([]string{"--stop-timeout", "1h"}, `trap 'echo got term' TERM; echo up; while :; do sleep 0.05; done`)...)
 	p.await(t, "up")
 	p.signal(t, syscall.SIGTERM)
@@ -214,6 +219,7 @@ func TestASecondSignalDoesNotWaitAndAThirdKills(t *testing.T) {
 }
 
 func TestACommandThatDoesNotStopIsKilled(t *testing.T) {
+	slot.Parallel(t)
 	p := launch(t, "registrar", wrap([]string{"--stop-timeout", "1s"}, `trap '' TERM; echo up; while :; do sleep 0.05; done`)...)
 	p.await(t, "up")
 	p.signal(t, syscall.SIGTERM)
@@ -224,6 +230,7 @@ func TestACommandThatDoesNotStopIsKilled(t *testing.T) {
 }
 
 func TestTheCommandFindsTheAPIInItsEnvironment(t *testing.T) {
+	slot.Parallel(t)
 	p := launch(t, "registrar", wrap([]string{"--check", "ttl:5s"}, `echo url=$MUSTER_REGISTRAR_URL; exec sleep 60`)...)
 	_, url, _ := strings.Cut(p.await(t, "url="), "url=")
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/client/announced"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestTheCommandLearnsItsInstancesAsTheyAreStored(t *testing.T) {
@@ -23,7 +24,7 @@ func TestTheCommandLearnsItsInstancesAsTheyAreStored(t *testing.T) {
 }
 
 func TestCopiesThatStartTogetherAreAllListed(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	s := startServer(t)
 	w := watch(t, s)
 	copies := map[uint32]*program{}

@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -121,6 +122,7 @@ func webArgs(s *server, extra ...string) []string {
 }
 
 func TestFromRegistrationToTheCatalogAndBack(t *testing.T) {
+	slot.Parallel(t)
 	s := startServer(t)
 	w := watch(t, s)
 	p := launch(t, "registrar", webArgs(s, "--tag", "v2", "--drain-delay=200ms", nominal, "--", "sleep", "1000")...)
@@ -142,6 +144,7 @@ func TestFromRegistrationToTheCatalogAndBack(t *testing.T) {
 }
 
 func TestACommandWithAShortDrainGetsATTLHint(t *testing.T) {
+	slot.Parallel(t)
 	s := startServer(t)
 	w := watch(t, s)
 	for flags, want := range map[string]uint32{
@@ -167,6 +170,7 @@ func TestACommandWithAShortDrainGetsATTLHint(t *testing.T) {
 }
 
 func TestACommandThatEndsIsDeregisteredAtOnce(t *testing.T) {
+	slot.Parallel(t)
 	s := startServer(t)
 	w := watch(t, s)
 	p := launch(t, "registrar", webArgs(s, nominal, "--drain-delay", "1m", "--", "sh", "-c",
@@ -181,6 +185,7 @@ func TestACommandThatEndsIsDeregisteredAtOnce(t *testing.T) {
 }
 
 func TestOnlyACrashedCommandLeavesItsServiceVanished(t *testing.T) {
+	slot.Parallel(t)
 	s := startServer(t)
 	w := watch(t, s)
 	// The crash comes last, so that the leader has judged the other exits when it records the crash.
@@ -216,6 +221,7 @@ func TestOnlyACrashedCommandLeavesItsServiceVanished(t *testing.T) {
 }
 
 func TestAFileIsReloadedOnHangupAndABadOneChangesNothing(t *testing.T) {
+	slot.Parallel(t)
 	s := startServer(t)
 	w := watch(t, s)
 	file := filepath.Join(t.TempDir(), "registrar.yaml")
@@ -258,6 +264,7 @@ func TestAFileIsReloadedOnHangupAndABadOneChangesNothing(t *testing.T) {
 }
 
 func TestAKilledRegistrarLeavesWithItsLease(t *testing.T) {
+	slot.Parallel(t)
 	s := startServer(t)
 	w := watch(t, s)
 	p := launch(t, "registrar", webArgs(s)...)
@@ -269,6 +276,7 @@ func TestAKilledRegistrarLeavesWithItsLease(t *testing.T) {
 }
 
 func TestChecksUpdateHealthOnARealServer(t *testing.T) {
+	slot.Parallel(t)
 	var code atomic.Int32
 	code.Store(503)
 	app := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, _ *http.Request) { rw.WriteHeader(int(code.Load())) }))
@@ -287,6 +295,7 @@ func TestChecksUpdateHealthOnARealServer(t *testing.T) {
 }
 
 func TestRegistrationSurvivesServerRestartAndWipe(t *testing.T) {
+	slot.Parallel(t)
 	s := startServer(t)
 	w := watch(t, s)
 	launch(t, "registrar", webArgs(s)...)
@@ -339,6 +348,7 @@ func TestRegistrationSurvivesServerRestartAndWipe(t *testing.T) {
 }
 
 func TestTheCatalogSurvivesCompactionWhileCutOff(t *testing.T) {
+	slot.Parallel(t)
 	s := startServer(t)
 	client := s.open(t)
 	reg := registry.New(registry.Config{Store: client})
@@ -395,6 +405,7 @@ func TestTheCatalogSurvivesCompactionWhileCutOff(t *testing.T) {
 }
 
 func TestThousandsOfRegistrationsPerSecond(t *testing.T) {
+	slot.Parallel(t)
 	s := startServer(t)
 	w := watch(t, s)
 	reg := registry.New(registry.Config{Store: w.client})
@@ -508,6 +519,7 @@ func (p *proxy) cut() {
 func (p *proxy) join() { p.open.Store(true) }
 
 func TestACrashedApplicationLeavesLongBeforeItsNextProbe(t *testing.T) {
+	slot.Parallel(t)
 	app := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer app.Close()
 	s := startServer(t)

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // toggler is a server that opens or closes its port on each SIGHUP, and exits if it gets a
@@ -31,7 +32,7 @@ while signal.sigwait([signal.SIGHUP]):
 `
 
 func TestACommandGetsTrafficOnlyWhileItListens(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	python := prereq.Program(t, "python3")
 	for name, c := range map[string]struct{ addr, listens, first string }{
 		"beside another copy": {addr: "127.0.0.3", listens: "127.0.0.3 PORT"},
@@ -43,7 +44,7 @@ func TestACommandGetsTrafficOnlyWhileItListens(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			if c.first != "" {
 				prereq.Namespaces(t)
 			}
@@ -71,7 +72,7 @@ func TestACommandGetsTrafficOnlyWhileItListens(t *testing.T) {
 }
 
 func TestAPortThatAnotherProcessOpensCounts(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	engine := must.Get(net.Listen("tcp", "127.0.0.4:0"))
 	defer engine.Close()
 	s := startServer(t)

@@ -12,10 +12,11 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestAKilledRegistrarBecomesSuspectBeforeItsLeaseExpires(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	s := startServer(t)
 	w := watch(t, s)
 	file := filepath.Join(t.TempDir(), "registrar.yaml")

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // idle is shell code that waits for up to a minute, and runs traps promptly.
@@ -40,7 +41,7 @@ func online(t *testing.T) func(script string, flags ...string) []string {
 }
 
 func TestAStopWaitsForTheProgramBehindAWrapper(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	sidecar := online(t)
 	for _, as := range []string{"registrar", "init"} {
 		for _, mode := range []string{"auto", "group", "mixed"} {
@@ -67,7 +68,7 @@ func TestAStopWaitsForTheProgramBehindAWrapper(t *testing.T) {
 }
 
 func TestPID1WaitsForItsGroupWithoutProc(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Namespaces(t)
 	server, finish := slowServer(t, "TERM")
 	cmd := exec.Command(os.Args[0], online(t)(server+"wait", "--stop-timeout=1h")...)
@@ -86,7 +87,7 @@ func TestPID1WaitsForItsGroupWithoutProc(t *testing.T) {
 }
 
 func TestTheWaitForTheGroupEndsWithoutKilling(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	sidecar := online(t)
 	for timeout, again := range map[string]bool{"2s": false, "1h": true} {
 		server, finish := slowServer(t, "TERM")
@@ -109,7 +110,7 @@ func TestTheWaitForTheGroupEndsWithoutKilling(t *testing.T) {
 }
 
 func TestProcessesThatTheSignalCannotStopDelayNothing(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	sidecar := online(t)
 	const job = "while kill -0 $PPID; do sleep 0.05; done" // it outlives the sidecar
 	for name, c := range map[string]struct{ signal, script string }{
@@ -129,7 +130,7 @@ func TestProcessesThatTheSignalCannotStopDelayNothing(t *testing.T) {
 }
 
 func TestMixedModeSignalsTheGroupOnlyAfterTheCommand(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	const worker = `(trap 'kill -0 $$ && echo worker got it early || echo worker got it late; exit' TERM
 		echo worker runs; ` + idle + ") & "
 	const primary = "trap 'sleep 0.5; exit' TERM; " + worker + "wait"
@@ -143,7 +144,7 @@ func TestMixedModeSignalsTheGroupOnlyAfterTheCommand(t *testing.T) {
 }
 
 func TestTheStopSignalDrainsAndReplacesOthers(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	sidecar := online(t)
 	const script = "trap 'echo got term' TERM; trap 'echo got quit; exit 0' QUIT; echo ready; " + idle
 	for _, received := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT} {
@@ -162,7 +163,7 @@ func TestTheStopSignalDrainsAndReplacesOthers(t *testing.T) {
 }
 
 func TestUserSignalsKillNoChildOfACommandThatSurvivesThem(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	python := prereq.Program(t, "python3")
 	// Each child answers a later SIGWINCH, unless it has died.
 	const child = `import signal as s, sys, time
@@ -197,7 +198,7 @@ time.sleep(60)`
 }
 
 func TestAWrapperThatExitsOnAUserSignalLeavesNoProgramBehind(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	// The outer job catches the signal, and reports how the program, which does not, has ended.
 	const job = `(trap : USR1; sh -c 'echo program runs; exec sleep 600'; echo "program ended with $?") & `
 	sidecar := online(t)
@@ -211,7 +212,7 @@ func TestAWrapperThatExitsOnAUserSignalLeavesNoProgramBehind(t *testing.T) {
 }
 
 func TestAnExitLongAfterAUserSignalSignalsNobody(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	const job = `(echo job runs; while kill -0 $PPID; do sleep 0.05; done; echo job survived) & `
 	p := launch(t, "registrar", online(t)("trap 'sleep 1.5; exit' USR1; "+job+"wait")...)
 	p.await(t, "job runs")
@@ -221,7 +222,7 @@ func TestAnExitLongAfterAUserSignalSignalsNobody(t *testing.T) {
 }
 
 func TestABurstOfUserSignalsDoesNotCrowdOutAStop(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	// The job never sleeps, which makes each signal slow to forward.
 	const job = "nice -n 19 sh -c 'echo job runs; while kill -0 $0; do :; done' $PPID & "
 	p := launch(t, "registrar", online(t)("trap : USR1; "+job+idle)...)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // stagedServer is a server with a connection, and two children that report SIGTERM: "handler"
@@ -72,7 +73,7 @@ func freePort(t *testing.T) string {
 }
 
 func TestTheDefaultStopFollowsThePorts(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	sidecar := online(t)
 	for name, c := range map[string]struct{ args, flags, want string }{
 		"a closed port":   {"closes", "--port=main=PORT", "command, idle, handler, plain"},
@@ -82,7 +83,7 @@ func TestTheDefaultStopFollowsThePorts(t *testing.T) {
 		"another copy":    {"closes", "--port=main=PORT", "command, idle, handler, plain"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			port := freePort(t)
 			if name == "another copy" {
 				l, err := net.Listen("tcp", "127.0.0.2:"+port)
@@ -104,7 +105,7 @@ func TestTheDefaultStopFollowsThePorts(t *testing.T) {
 }
 
 func TestTheDefaultStopSparesTheWorkersOfAStoppingServer(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	// The server has a connection, and a worker with a handler. It closes one of its two ports.
 	program := writePython(t, `import os, signal as s, socket, subprocess, time
 main, metrics = (socket.create_server(("127.0.0.1", 0)) for _ in range(2))
@@ -123,7 +124,7 @@ time.sleep(60)`)
 		"forwarder": "trap 'kill $!; wait' TERM; " + program + " & wait",
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			p := launch(t, "registrar", sidecar(script, "--id", name)...)
 			p.await(t, "ready")
 			if got := p.events(t, syscall.SIGTERM); got != "server, done" {
@@ -134,7 +135,7 @@ time.sleep(60)`)
 }
 
 func TestAConnectedServerWithoutAHandlerRunsForHalfOfTheTimeout(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	const answer = `time.sleep(6.5); os.write(1, b"event answer\n"); os._exit(0)`
 	sidecar := online(t)
 	for name, c := range map[string]struct{ timeout, code, want string }{
@@ -142,7 +143,7 @@ func TestAConnectedServerWithoutAHandlerRunsForHalfOfTheTimeout(t *testing.T) {
 		"paused": {"1h", `server.send(b"a"); ` + answer, "answer, trap"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			program := writePython(t, `import os, socket, time
 listener = socket.create_server(("127.0.0.1", 0))
 client = socket.create_connection(listener.getsockname())
@@ -161,7 +162,7 @@ print("ready", flush=True)
 }
 
 func TestTheDefaultStopLeavesACleanUpAlone(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	// The program either closes its port or removes its handler, and reports each signal.
 	program := writePython(t, `import os, signal as s, socket, sys, time
 listener = socket.create_server(("127.0.0.1", 0))
@@ -179,7 +180,7 @@ print("ready", flush=True); time.sleep(60)`)
 		"uncaught": program + " uncaught" + forwarder,
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			p := launch(t, "registrar", sidecar(script, "--id", name)...)
 			p.await(t, "ready")
 			p.await(t, "ready")
@@ -191,7 +192,7 @@ print("ready", flush=True); time.sleep(60)`)
 }
 
 func TestKnownServersGetTheirOwnSignal(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Programs(t, "bash", "setsid", "timeout")
 	// This takes the title $1, and reports its first signal.
 	server := filepath.Join(t.TempDir(), "server")
@@ -228,7 +229,7 @@ func TestKnownServersGetTheirOwnSignal(t *testing.T) {
 }
 
 func TestPID1StopsEveryRemainingProcess(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Namespaces(t)
 	const (
 		helper = `sh -c "trap '' USR1; trap 'sleep 0.3 && echo event clean; exit' TERM

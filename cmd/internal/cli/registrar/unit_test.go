@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	testprogram "github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // underUnit returns the command that runs the sidecar after shell code has prepared its process, as
@@ -23,7 +24,7 @@ func underUnit(t *testing.T, prepare string, args []string) *exec.Cmd {
 }
 
 func TestOnlyTheSidecarsOwnSocketsAndWatchdogPassToTheCommand(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	s := startServer(t)
 	const report = `echo "got ${LISTEN_PID:-none} ${LISTEN_PIDFDID:-none} ${WATCHDOG_PID:-none} $0 $1 $(cat <&3)" |
 		sed "s/\b$$\b/self/g"`
@@ -43,7 +44,7 @@ func TestOnlyTheSidecarsOwnSocketsAndWatchdogPassToTheCommand(t *testing.T) {
 }
 
 func TestTheWatchdogAbortsTheCommand(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	s := startServer(t)
 	const script = "trap 'exit 9' ABRT; echo ready; while :; do sleep 0.05; done"
 	p := start(t, "registrar", underUnit(t, "export WATCHDOG_PID=$$", webArgs(s, "--", "sh", "-c", script)))
@@ -57,7 +58,7 @@ func TestTheWatchdogAbortsTheCommand(t *testing.T) {
 }
 
 func TestAWatchedCommandThatCannotBeExecutedFails(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	broken := filepath.Join(t.TempDir(), "broken")
 	if err := testprogram.WriteScript(broken, "no interpreter line"); err != nil {
 		t.Fatal(err)

@@ -13,16 +13,23 @@ import (
 	"github.com/musterhq/muster/cmd/internal/inspect"
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver"
 	"github.com/musterhq/muster/sdk"
 )
 
 const withEtcd = "etcd-listen: 127.0.0.1:0\n"
 
+// An unloadedRegistry never has a snapshot.
+type unloadedRegistry struct{}
+
+func (unloadedRegistry) Snapshot() *catalog.Snapshot { return nil }
+
 func inspectingMember() server.Config {
 	cfg := server.Default()
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
-		return inspect.Serve(ctx, local, inspect.Config{DNS: func() *dnsserver.Server { return nil }})
+		noDNS := func() *dnsserver.Server { return nil }
+		return inspect.Serve(ctx, local, inspect.Config{DNS: noDNS, Registry: unloadedRegistry{}})
 	})
 	return cfg
 }

@@ -9,7 +9,7 @@ import (
 )
 
 func newApplyRig(t *testing.T) *syncRig {
-	cluster := mustertest.Start(t, 1)
+	cluster := mustertest.Start(t, 1, "--bcrypt-cost=4")
 	return &syncRig{T: t, endpoint: cluster.Endpoints()[0], client: cluster.Client()}
 }
 

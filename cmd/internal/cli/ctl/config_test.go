@@ -23,7 +23,7 @@ type settingRig struct {
 }
 
 func newSettingRig(t *testing.T) settingRig {
-	cluster := mustertest.Start(t, 1)
+	cluster := mustertest.Start(t, 1, "--bcrypt-cost=4")
 	r := settingRig{t, cluster.Endpoints()[0], cluster.Client(), make(chan struct{}, 1)}
 	r.run("", "put app/k old", 0)
 	return r

@@ -12,7 +12,7 @@ import (
 
 func TestDelSparesMustersOwnKeys(t *testing.T) {
 	slot.Parallel(t)
-	cluster := mustertest.Start(t, 1, "--unsafe-no-fsync")
+	cluster := mustertest.Start(t, 1, "--unsafe-no-fsync", "--bcrypt-cost=4")
 	r := &syncRig{T: t, endpoint: cluster.Endpoints()[0], client: cluster.Client(), asMuster: true}
 	fill := func() int64 { return r.put("v", "/a", "/muster", "/muster/x", "/muster0", "z") }
 	const kept = "Kept Muster's own keys under /muster/. To delete them too, add --include-system to del.\n"

@@ -14,7 +14,6 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
-	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -27,7 +26,7 @@ import (
 // The first line of a block is the command, and the rest is its input. The option until=N stops the
 // command after N lines of output. Each "lease grant" defines $1, $2 and so on for later commands.
 func TestOutputMatchesEtcdctl(t *testing.T) {
-	slot.Parallel(t)
+	// This test is serial, because the transcript has a lease's remaining time to the second.
 	cluster := mustertest.Start(t, 1, "--bcrypt-cost=4")
 	run := map[string]runner{"ours": inProcess, "ctl": inProcess}
 	if bin := os.Getenv("MUSTER_CTL_RECORD"); bin != "" {

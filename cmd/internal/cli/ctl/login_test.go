@@ -9,11 +9,10 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
-	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestDoctorAndExplainWorkWithUsersAndWithoutAQuorum(t *testing.T) {
-	slot.Parallel(t)
+	// This test is serial, because the member must answer within a second.
 	c := cluster.Start(t, 2, append([]string{"--bcrypt-cost", "4"}, cluster.FastElections...)...)
 	endpoint := c.Members[0].URL(c.Members[0].Client)
 	run := func(args string) (int, string) {

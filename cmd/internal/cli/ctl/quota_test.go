@@ -15,7 +15,7 @@ import (
 
 func TestQuotasAreSetEnforcedListedAndRemoved(t *testing.T) {
 	slot.Parallel(t)
-	cluster := mustertest.Start(t, 1, "--initial-auto-compaction-retention=0")
+	cluster := mustertest.Start(t, 1, "--initial-auto-compaction-retention=0", "--bcrypt-cost=4")
 	endpoint := cluster.Endpoints()[0]
 	expect := func(args string, wantCode int, want string) string {
 		t.Helper()

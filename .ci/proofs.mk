@@ -69,7 +69,7 @@ discovery-chaos: ## Inject faults into 3 members and 20 agents with 2,000 instan
 	$(GO) test ./internal/test/chaos -run TestRegistryUnder -v -count=1 -timeout 0 -args -registry=$(call time-or,10m) $(CHAOS_SEED)
 
 recipes-chaos: ## Run all recipes, Consul's locks, shell jobs and four languages' clients under faults (TIME=5m each)
-	$(GO) test -p 1 ./internal/test/e2e/recipes ./internal/test/e2e/clients -run 'TestRecipesUnderFaults|TestConsumersUnderFaults|TestQueueControlsUnderFaults|TestPublishersUnderFaults|TestReleasedSubscribers|TestReleasedPublishers|TestSessionLocksUnderFaults|TestShellJobsUnderFaults|TestClientsGive' -v -count=1 -timeout 0 -args -recipes=$(TIME) $(ARGS)
+	$(GO) test -p 1 -parallel 3 ./internal/test/e2e/recipes ./internal/test/e2e/clients -run 'TestRecipesUnderFaults|TestConsumersUnderFaults|TestQueueControlsUnderFaults|TestPublishersUnderFaults|TestReleasedSubscribers|TestReleasedPublishers|TestSessionLocksUnderFaults|TestShellJobsUnderFaults|TestClientsGive' -v -count=1 -timeout 0 -args -recipes=$(TIME) $(ARGS)
 
 link-chaos: ## Partition, freeze, restore and recreate three linked clusters
 	$(GO) test ./cmd/internal/cli/link -run TestThreeLinked -v -count=1 -timeout 30m -args -chaos

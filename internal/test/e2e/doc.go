@@ -22,6 +22,9 @@
 //   - overload: operate/limits.md and reference/limits.md.
 //   - long: design/testing.md, design/measurements.md and operate/alerts.md.
 //
+// Every test calls slot.Parallel first, which shares the machine between all packages. The exceptions
+// are in overload, whose tests need the machine alone, and in long.
+//
 // Package harness has the helpers that several of them use. The module in etcdctl pins the version
 // of etcd's command. Package internal/test/chaos tests random kills.
 //

@@ -14,11 +14,12 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // The host may read and write /app/ and its own instance. No program on it gets these rights.
 func TestCallersNeverActAsAnEnrolledHost(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	for _, command := range []string{
 		"role add host", "role grant-permission host readwrite /app/ --prefix", "role grant-permission host readwrite /muster/ --prefix",

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 var replacements = flag.Int("replacements", 6, "how many ephemeral hosts to replace with one token")
@@ -24,7 +25,7 @@ func leave(t *testing.T, h harness.EnrolledHost) {
 }
 
 func TestAnEphemeralNameIsFreeOnlyWhileItsHostIsGone(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	token := c.TokenFile(t, "--for=agent", "--ephemeral", "--free-after=1s", "--uses=9")
 	first := harness.LaunchEphemeral(t, token, "h1", "10.0.0.1")
@@ -72,7 +73,7 @@ func TestAnEphemeralNameIsFreeOnlyWhileItsHostIsGone(t *testing.T) {
 }
 
 func TestTheRegistrarEnrollsAndRenews(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	c.Run(t, "host-group add pods --services web")
 	token := c.TokenFile(t, "--for=agent", "--group=pods", "--ephemeral", "--uses=2")
@@ -93,7 +94,7 @@ func TestTheRegistrarEnrollsAndRenews(t *testing.T) {
 
 // See make replacements.
 func TestOneTokenOutlivesHostsMembersAndCAs(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 3, "--strict-reconfig-check=false")
 	address := harness.FreePort(t)
 	var balancer *cluster.Proxy

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // grantAll creates the role "all", which may read and write every key.
@@ -17,7 +18,7 @@ func grantAll(t *testing.T, c *harness.ManagedCluster) {
 }
 
 func TestExistingHostEnrollsWithoutAGapAndDrainsItself(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	m := c.Members[0]
 	admin := harness.DialWithCert(t, m, harness.ProfileTLS(t, c.Profile("default")))

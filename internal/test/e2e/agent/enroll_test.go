@@ -14,10 +14,11 @@ import (
 	"github.com/musterhq/muster/internal/identity/certclock"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestAnEnrolledAgentNeedsItsTokenOnlyOnce(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	m := c.Members[0]
 	token := c.Token(t, "--for=agent", "--name=web-1", "--services=web,*.shop")
@@ -54,7 +55,7 @@ func TestAnEnrolledAgentNeedsItsTokenOnlyOnce(t *testing.T) {
 }
 
 func TestAFailedFirstStartKeepsTheToken(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	m := c.Members[0]
 	token := "--enroll-file=" + c.TokenFile(t, "--for=agent", "--name=web-1")
@@ -90,7 +91,7 @@ func TestAFailedFirstStartKeepsTheToken(t *testing.T) {
 }
 
 func TestARevokedAgentServesItsCopyUntilItGetsANewToken(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	other := harness.NewEnrolledHost(t,
 		"node-name: db-1\nnode-addr: 10.0.0.2\nservices: [{name: db, ports: {sql: 5432}}]\n")
@@ -138,7 +139,7 @@ func TestARevokedAgentServesItsCopyUntilItGetsANewToken(t *testing.T) {
 }
 
 func TestAHostSwitchesToAnIdentityWithoutAGap(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	m := c.Members[0]
 	c.Ctl(t, "role", "add", "hosts")
@@ -182,7 +183,7 @@ func TestAHostSwitchesToAnIdentityWithoutAGap(t *testing.T) {
 }
 
 func TestACopyOfAnIdentityIsDetected(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	const ttl = "--lease-ttl=6s" // a copy is detected by the renewal of the other lease
 	h := harness.NewEnrolledHost(t, harness.HostWithWeb)
 	h.Run(t, nil, ttl, "--enroll-file", harness.StartManaged(t, 1).TokenFile(t, "--for=agent", "--name=web-1"))
@@ -198,7 +199,7 @@ func TestACopyOfAnIdentityIsDetected(t *testing.T) {
 }
 
 func TestStandaloneDaemonsReportManualCertificates(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	ca, cert, key := filepath.Join(c.Profile("default"), "ca.crt"), filepath.Join(c.Profile("default"), "client.crt"), filepath.Join(c.Profile("default"), "client.key")
 	expiry := fmt.Sprintf("%s %v\n", harness.ExpiryMetric("client"),
@@ -220,7 +221,7 @@ func TestStandaloneDaemonsReportManualCertificates(t *testing.T) {
 
 // The leader removes the instances that were last written with a revoked key.
 func TestAHostThatEnrollsAgainRewritesItsInstances(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	h := harness.NewEnrolledHost(t, harness.HostWithWeb+"node-name: web-1\nenroll-file: token\nlease-ttl: 1h\n")
 	h.Write(t, "token", c.Token(t, "--for=agent"))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // requireCtlRefuses checks that a command of `muster ctl` fails with an error that contains want.
@@ -22,7 +23,7 @@ func requireCtlRefuses(t *testing.T, c *harness.ManagedCluster, command, want st
 }
 
 func TestOneCommandChangesTheRightsOfAGroup(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	c.Run(t, "role add conf --for viewer --prefix conf/", "put conf/colour blue", "host-group add shop --services web")
 	// The lease lasts so long that only a notice from the cluster can explain a prompt change.
@@ -81,7 +82,7 @@ func TestOneCommandChangesTheRightsOfAGroup(t *testing.T) {
 }
 
 func TestJoiningAGroupNeedsForceToWithdrawARunningService(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	token := c.TokenFile(t, "--for=agent", "--services=*")
 	h := harness.NewEnrolledHost(t, "node-addr: 10.0.0.7\nservices: [{name: web, ports: {http: 80}}]\n")
@@ -104,7 +105,7 @@ func TestJoiningAGroupNeedsForceToWithdrawARunningService(t *testing.T) {
 }
 
 func TestASecondTokenForANameBuildsOnTheFirst(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	h := harness.NewEnrolledHost(t, harness.HostWithWeb+"node-name: h1\n")
 	h.Run(t, nil, "--enroll-file", c.TokenFile(t, "--for=agent", "--services=web"))
@@ -114,7 +115,7 @@ func TestASecondTokenForANameBuildsOnTheFirst(t *testing.T) {
 }
 
 func TestATokenForAnUnknownNameDoesNotEscapeConfinement(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	const unknown, remedy = "token create --for agent --name h9", "--group GROUP or --services"
 	c := harness.StartManaged(t, 1)
 	c.Run(t, unknown, "host-group add shop --services web")
@@ -129,7 +130,7 @@ func TestATokenForAnUnknownNameDoesNotEscapeConfinement(t *testing.T) {
 }
 
 func TestRolesForTheUsualPurposes(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	c.Run(t, "role add shop --for app --services web", "role add support --for viewer",
 		"role add scraper --for metrics", "put other/k v")
@@ -157,7 +158,7 @@ func TestRolesForTheUsualPurposes(t *testing.T) {
 }
 
 func TestRevokingAPersonListsTheirTokens(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	c.Ctl(t, "enroll", "--profile=anne", "--enroll-file", c.TokenFile(t, "--for=client", "--name=anne", "--role=root"))
 	c.Run(t, "user add bob:secret", "user grant-role bob root")
@@ -169,7 +170,7 @@ func TestRevokingAPersonListsTheirTokens(t *testing.T) {
 }
 
 func TestRevokingOneselfListsTheEndedTokens(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	c.Ctl(t, "enroll", "--profile=ben", "--enroll-file", c.TokenFile(t, "--for=client", "--name=ben", "--role=root"))
 	token := harness.Must[enroll.Token](t)(enroll.ParseToken(c.Token(t, "--profile=ben", "--for=client", "--name=ben")))
@@ -181,7 +182,7 @@ func TestRemovingAMemberListsTheTokensOfItsAdministrator(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("needs a second loopback address")
 	}
-	t.Parallel()
+	slot.Parallel(t)
 	c, secret := harness.NewManaged(t), filepath.Join(t.TempDir(), "join-token")
 	if err := os.WriteFile(secret, []byte("0123456789abcdef"), 0o600); err != nil {
 		t.Fatal(err)
@@ -212,7 +213,7 @@ func TestRemovingAMemberListsTheTokensOfItsAdministrator(t *testing.T) {
 }
 
 func TestCtlWithoutAProfileSaysHowToGetOne(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := harness.StartManaged(t, 1).Members[0]
 	for _, endpoint := range []string{m.Client, m.URL(m.Client)} {
 		for _, command := range []string{"endpoint health", "doctor", "get k"} {

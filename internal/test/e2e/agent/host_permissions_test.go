@@ -25,6 +25,7 @@ import (
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/protocol/presence"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/rpc/v3electionpb"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
@@ -173,7 +174,7 @@ var harmlessMethods = strings.Fields(`Range RangeStream Watch LeaseTimeToLive Le
 	QuotaList Leader Observe Dispatch Follow IdentityRights`)
 
 func TestNoAPILetsAHostChangeAnother(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	x := startHostMatrix(t)
 	calls, before := x.forbiddenCalls(t), x.protected(t)
 	overHTTP := x.proxyAs(t, x.host)

@@ -5,10 +5,11 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestAnEnrolledAgentDrainsASidecarThatNamesNoNode(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, h := harness.StartShop(t)
 	c.Run(t, "host-group grant shop --local-role shop")
 	harness.Start(t, program.NewOutput(), h.Dir, nil, harness.Muster, "registrar", "run", "--endpoints", h.Etcd,

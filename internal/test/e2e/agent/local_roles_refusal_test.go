@@ -11,11 +11,12 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
 func TestRefusalOfALocalProgramNamesTheGrant(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	const grant = "host-group grant shop --local-role"
 	_, h := harness.StartShop(t)
 	wantGrant := func(what, answer string) {

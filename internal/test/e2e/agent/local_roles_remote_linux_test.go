@@ -6,6 +6,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // awaitAnonymous waits until each port of an agent serves or refuses a local program without
@@ -20,7 +21,7 @@ func awaitAnonymous(h *cluster.Host, served bool) {
 }
 
 func TestRemoteCallersGetNoLocalRoles(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		h1 := p.Host("h1")
 		p.Host("laptop").Run("muster ctl role add lookup --for metrics; muster ctl host-group grant fleet --local-role lookup")

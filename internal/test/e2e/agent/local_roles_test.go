@@ -20,6 +20,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // A localCall is an HTTP request to one of an agent's ports.
@@ -117,7 +118,7 @@ func secretReads(h harness.EnrolledHost) []localCall {
 }
 
 func TestLocalProgramsHaveTheLocalRolesAndNoMore(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, h := harness.StartShop(t)
 	granted := append(cachedReads(h), writes(h, "shop")...)
 	requireCalls(t, "by default", false, granted)
@@ -199,7 +200,7 @@ func TestLocalProgramsHaveTheLocalRolesAndNoMore(t *testing.T) {
 }
 
 func TestEtcdClientsUseLocalRoles(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, h := harness.StartShop(t)
 	c.Run(t, "host-group grant shop --local-role shop")
 	awaitCalls(t, true, writes(h, "shop"))
@@ -225,7 +226,7 @@ func TestEtcdClientsUseLocalRoles(t *testing.T) {
 }
 
 func TestChangingAGroupFailsNoRequest(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, h := harness.StartShop(t)
 	c.Run(t, "host-group grant shop --local-role shop")
 	awaitCalls(t, true, writes(h, "shop"))
@@ -242,7 +243,7 @@ func TestChangingAGroupFailsNoRequest(t *testing.T) {
 }
 
 func TestLocalRolesDuringAnOutage(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, h := harness.StartShop(t)
 	m := c.Members[0]
 	// Each state must outlast the cluster and a restart of the agent.
@@ -263,7 +264,7 @@ func TestLocalRolesDuringAnOutage(t *testing.T) {
 }
 
 func TestTheDefaultUserPrecedesLocalRoles(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, h := harness.StartShop(t)
 	c.Run(t, "host-group grant shop --local-role shop", "role add other --for app", "user add other:secret",
 		"user grant-role other other")
@@ -275,7 +276,7 @@ func TestTheDefaultUserPrecedesLocalRoles(t *testing.T) {
 }
 
 func TestLocalRolesKeepTheHostsConfinement(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	x := startHostMatrix(t)
 	x.Run(t, "host-group add all --services web --role all --local-role all", "host-group join all web")
 	h := harness.EnrolledHost{AgentHost: x.host.AgentHost}
@@ -301,7 +302,7 @@ func TestLocalRolesKeepTheHostsConfinement(t *testing.T) {
 }
 
 func TestAnEnrolledProgramAtAnAgentIsToldWhy(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, h := harness.StartShop(t)
 	requireCtlRefuses(t, c, "--endpoints="+h.Etcd+" get shop/k", "an agent cannot pass a certificate on")
 }

@@ -10,10 +10,11 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestAnAgentSparesAMemberWithoutALeader(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 3)
 	h := harness.NewEnrolledHost(t, harness.HostWithWeb+"node-name: h1\nfollow: used\n")
 	h.Run(t, nil, "--endpoints="+strings.Join(c.Endpoints(), ","))
@@ -42,7 +43,7 @@ func TestAnAgentSparesAMemberWithoutALeader(t *testing.T) {
 }
 
 func TestTheGatewayFollowsTheMembers(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, gateway := harness.StartManaged(t, 1), harness.FreePort(t)
 	h := harness.NewEnrolledHost(t, "node-name: h1\n")
 	h.Run(t, nil, "--enroll-file", c.TokenFile(t, "--for=agent"), "--gateway-listen", gateway)

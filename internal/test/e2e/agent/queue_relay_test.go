@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -38,7 +39,7 @@ func dispatchPut(s musterpb.Queue_DispatchClient, seq byte) bool {
 }
 
 func TestARelayedQueueHasOnlyItsCallersRights(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, h := harness.StartShop(t)
 	local := harness.SDKClient(t, nil, h.Etcd)
 	if _, err := openDispatch(t, local, "shop/q/"); err == nil {
@@ -135,7 +136,7 @@ func awaitDispatch(t *testing.T, metricsAddrs []string) (member int) {
 }
 
 func TestARelayedQueueLosesNoItemWhenTheAgentOrItsMemberIsKilled(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, metricsAddrs := harness.StartMetered(t)
 	c.Run(t, "role add shop --for app --services web", "host-group add shop --services web --local-role shop")
 	h := harness.NewEnrolledHost(t, "node-name: h1\n")

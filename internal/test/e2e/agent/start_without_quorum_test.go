@@ -15,12 +15,13 @@ import (
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
 )
 
 func TestProgramsStartWithoutAQuorum(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	members := cluster.New(t, harness.Muster, cluster.Loopback, 2)
 	members.StartAll(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)

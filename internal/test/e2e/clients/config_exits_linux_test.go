@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -37,7 +38,7 @@ func (r readerScript) awaitReaders(n int) {
 }
 
 func TestScriptsReportOnlyNormalExitsAndOnlyOnRequest(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	forEachReaderScript(t, func(r readerScript) {
 		r.file = strings.Replace(r.file, "reader", "exits", 1)
 		secure, ca := r.serveTLS()
@@ -75,7 +76,7 @@ func TestScriptsReportOnlyNormalExitsAndOnlyOnRequest(t *testing.T) {
 }
 
 func TestScriptsTryAnOfferAsSuccessorsUntilItFails(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	forEachReaderScript(t, func(r readerScript) {
 		stored := r.put("rate", "1")
 		r.launch()
@@ -93,7 +94,7 @@ func TestScriptsTryAnOfferAsSuccessorsUntilItFails(t *testing.T) {
 }
 
 func TestADisconnectedNodeWorkerFollowsItsSettingAndThenExits(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	r := newReaderScript(t, "node", "workers.mjs")
 	r.put("rate", "1")
 	d := r.launch()
@@ -106,6 +107,7 @@ func TestGunicornReplacesWorkersDuringRollouts(t *testing.T) {
 	if !*recycling {
 		t.Skip("takes two minutes: make recycling")
 	}
+	slot.Parallel(t)
 	r := newReaderScript(t, "gunicorn", "")
 	r.put("rate", "1")
 	addr := cluster.FreeAddrOn(t, "127.0.0.1")

@@ -10,11 +10,12 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
 func TestPreloadedGunicornWorkersFollowTheirMaster(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for name, c := range map[string]struct{ class, patchEarly string }{
 		"sync":                     {"sync", ""},
 		"gevent":                   {"gevent", ""},
@@ -60,7 +61,7 @@ func TestPreloadedGunicornWorkersFollowTheirMaster(t *testing.T) {
 }
 
 func TestAForkedChildReturnsToTheStoredValueWhenItsParentEnds(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for _, ending := range []string{"exit", "kill", "exec"} {
 		t.Run(ending, func(t *testing.T) {
 			r := newReaderScript(t, "python3", "orphan.py")

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -148,7 +149,7 @@ func (r readerScript) awaitReport(using, step int64) (report configrecord.Report
 }
 
 func TestScriptsUseOnlyValidOffers(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	forEachReaderScript(t, func(r readerScript) {
 		for _, want := range []string{"does not exist", "JSON"} {
 			if d := r.launch(); d.Wait(r.T, time.Minute).Success() || !strings.Contains(d.Log(), want) {
@@ -197,7 +198,7 @@ func TestScriptsUseOnlyValidOffers(t *testing.T) {
 }
 
 func TestIdleAndHungScriptsKeepTheirReportsWithoutWrites(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	forEachReaderScript(t, func(r readerScript) {
 		stored := r.put("rate", "1")
 		hung := r.launch()

@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // A staleFault is what a countingRelay does with the next bytes of an old connection, instead of
@@ -91,7 +92,7 @@ func forEachCallScript(t *testing.T, schemes []string, test func(c callScript, l
 	for language, file := range map[string]string{"python3": "calls.py", "node": "calls.mjs"} {
 		for _, scheme := range schemes {
 			t.Run(language+"/"+scheme, func(t *testing.T) {
-				t.Parallel()
+				slot.Parallel(t)
 				prereq.Programs(t, language)
 				c := startCallScript(t, scheme, language, "testdata/apps/"+file)
 				test(c, language)
@@ -173,7 +174,7 @@ func (c callScript) post(path, body string) string {
 }
 
 func TestScriptsReuseConnections(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	forEachCallScript(t, []string{"http", "https", "unix"}, func(c callScript, language string) {
 		opened := 0
 		for _, name := range []string{"put", "publish", "lookup", "write", "grant", "lock"} {
@@ -206,7 +207,7 @@ func TestScriptsReuseConnections(t *testing.T) {
 }
 
 func TestScriptsWriteExactlyOnceDespiteAStaleConnection(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	faults := map[string]staleFault{
 		"closed as the request arrives": func(_, _ net.Conn, _ []byte) bool { return false },
 		"timed out with a response": func(client, _ net.Conn, _ []byte) bool {

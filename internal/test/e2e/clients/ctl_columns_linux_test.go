@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // runSession runs a script as the leader of a session on a terminal of 60 columns, as "ssh -t" and
@@ -41,7 +42,7 @@ func runSession(t *testing.T, env []string, script string) (stdout, stderr strin
 }
 
 func TestListsAreColumnsOnlyInInteractiveUse(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	bin := t.TempDir()
 	for _, name := range []string{"muster", "etcdctl"} {
 		if err := os.Symlink(harness.Muster, filepath.Join(bin, name)); err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 var examplesOutage = flag.Bool("examples", false, "run the examples through an outage, a rolling restart and a restore")
@@ -25,11 +26,12 @@ func TestExamplesSurviveAnOutageARollingRestartAndARestore(t *testing.T) {
 	if !*examplesOutage {
 		t.Skip("takes three minutes: make examples-outage")
 	}
+	slot.Parallel(t)
 	prereq.Programs(t, "curl", "jq", "python3")
 	bin := buildExamples(t)
 	for _, route := range []string{"directly", "through an agent"} {
 		t.Run(route, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			c := harness.StartCluster(t, 3)
 			r := &exampleRig{
 				t: t, bin: bin, endpoints: strings.Join(c.Endpoints(), ","),
@@ -87,6 +89,7 @@ func TestExamplesSurviveAnOutageARollingRestartAndARestore(t *testing.T) {
 }
 
 func TestEveryExampleHasACheck(t *testing.T) {
+	slot.Parallel(t)
 	for _, dir := range goExamples(t) {
 		if name := filepath.Base(dir); exampleServices[name] == nil && exampleCommands[name] == nil {
 			t.Errorf("examples/%s has no check: add it to exampleServices or exampleCommands", name)

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 var faultsFor = flag.Duration("recipes", 0, "if not 0, prolong the faults (make recipes-chaos)")
@@ -34,7 +35,7 @@ var faultsFor = flag.Duration("recipes", 0, "if not 0, prolong the faults (make 
 //
 // Except in the shell, a further program reads a published setting, as reader.py describes.
 func TestClientsGiveTheSameGuarantees(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Programs(t, "python3", "node", "jq", "curl")
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		c := newClients(t, p)

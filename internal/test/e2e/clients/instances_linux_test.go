@@ -9,11 +9,12 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/configrecord"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
 func TestScriptsNameTheirOwnInstancesAndTheirSidecars(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	forEachReaderScript(t, func(r readerScript) {
 		await := func(want string) {
 			cluster.Eventually(r.T, 30*time.Second, 20*time.Millisecond, "the reader names "+want, func() bool {

@@ -15,10 +15,11 @@ import (
 	"github.com/musterhq/muster/core/watch"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestScriptsTakeTurnsWhileALimitRefusesThem(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	forEachHoldScript(t, func(h holdScript) {
 		const each = 15
 		var hasRoom atomic.Bool

@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/poll"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // A situation is the state of one service, and what a lookup of it must return.
@@ -75,7 +76,7 @@ const failOverToEU = "service set $S --failover eu"
 // TestAllLookupsChooseAlike puts each situation to every kind of client, with default settings. They
 // differ only in that the balancer also sees standbys, and Consul's API fails over only on request.
 func TestAllLookupsChooseAlike(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Programs(t, "python3", "node")
 	site := newLookupSite(t, situations)
 
@@ -102,7 +103,7 @@ func TestAllLookupsChooseAlike(t *testing.T) {
 }
 
 func TestAPortNameFindsAStandbyInPythonAndNode(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Programs(t, "python3", "node")
 	c := situation{name: "db", instances: "a; b priority=20 ports=http:8080,ro:5433; c priority=30 ports=ro:5433"}
 	site := newLookupSite(t, []situation{c})

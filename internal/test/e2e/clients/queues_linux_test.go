@@ -11,12 +11,13 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
 )
 
 func TestScriptsPutWithADelayAPriorityAndADeduplicationID(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Programs(t, "python3", "node")
 	h := newScriptHost(t)
 	const python = `import datetime, muster, uuid
@@ -83,7 +84,7 @@ await assert.rejects(client.put('node', 'refused', { priority: 128 }), { status:
 }
 
 func TestScriptsWaitThroughAPauseAndFailItemsPermanently(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Programs(t, "python3", "node")
 	h := newScriptHost(t)
 	const python = `import muster

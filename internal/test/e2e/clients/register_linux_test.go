@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // A scriptServer is a running server.py or server.mjs of testdata/apps.
@@ -51,7 +52,7 @@ func (h holdScript) serveOnEveryRoute() (all []scriptServer) {
 }
 
 func TestScriptsServeUntilCachedAnswersHaveExpired(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	forEachHoldScript(t, func(h holdScript) {
 		all, began := h.serveOnEveryRoute(), time.Now()
 		for _, s := range all {
@@ -75,7 +76,7 @@ func TestScriptsServeUntilCachedAnswersHaveExpired(t *testing.T) {
 }
 
 func TestKilledScriptsLeaveLookupsLongBeforeTheirLeasesEnd(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	forEachHoldScript(t, func(h holdScript) {
 		all := h.serveOnEveryRoute()
 		if h.program == "python3" {
@@ -99,7 +100,7 @@ func TestKilledScriptsLeaveLookupsLongBeforeTheirLeasesEnd(t *testing.T) {
 }
 
 func TestScriptsDeregisterBeforeTheyWaitAtAServerThatCannotDrain(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	forEachHoldScript(t, func(h holdScript) {
 		var held atomic.Int32
 		proxy := h.newProxy()
@@ -130,7 +131,7 @@ func TestScriptsDeregisterBeforeTheyWaitAtAServerThatCannotDrain(t *testing.T) {
 }
 
 func TestAnErrorInPythonsBlockDeregistersWithoutADelay(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Programs(t, "python3")
 	h := newScriptHost(t)
 	const script = `import muster
@@ -143,7 +144,7 @@ with muster.Client().register("web", "one", "127.0.0.1", 1, drain_delay=3600):
 }
 
 func TestAForkAfterPythonsRegisterDoesNotInheritItsPresence(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Programs(t, "python3")
 	h := newScriptHost(t)
 	const script = `import muster, os, socket, time
@@ -164,7 +165,7 @@ with muster.Client().register("web", "one", "127.0.0.1", 1, ttl=300):
 }
 
 func TestARegistrationKeepsPythonsHabitsOnSIGTERM(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Programs(t, "python3")
 	h := newScriptHost(t)
 	wants := map[string]string{
@@ -189,7 +190,7 @@ func TestARegistrationKeepsPythonsHabitsOnSIGTERM(t *testing.T) {
 }
 
 func TestAScriptThatHandlesSIGTERMDrainsItsInstancesTogether(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	forEachHoldScript(t, func(h holdScript) {
 		command := []string{"python3", "-c", `import muster, signal, sys, time
 signal.signal(signal.SIGTERM, lambda *_: sys.exit())
@@ -216,7 +217,7 @@ with register("outer"), register("inner"):
 }
 
 func TestPythonDrainsItsOtherInstancesOnlyIfTheProgramEnds(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Programs(t, "python3")
 	h := newScriptHost(t)
 	const script = `import muster, signal, sys, threading, time
@@ -245,7 +246,7 @@ with register("outer"), register("inner"):
 }
 
 func TestAScriptsRequestForAnotherHostGetsNoNode(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	forEachHoldScript(t, func(h holdScript) {
 		const path, body = "/v1/services/db/instances/a", `{"endpoints": [{"addr": "db.example", "port": 1}]}`
 		command := []string{"python3", "-c", fmt.Sprintf(`import muster
@@ -262,7 +263,7 @@ muster.Client().request("PUT", %q, %s)`, path, body)}
 }
 
 func TestScriptsSayThatAServerIsSilent(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	forEachHoldScript(t, func(h holdScript) {
 		silent := harness.Must[net.Listener](h.T)(net.Listen("tcp", "127.0.0.1:0"))
 		defer silent.Close()

@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // A scriptHost is a member and an agent for Python and Node programs.
@@ -123,7 +124,7 @@ type holdScript struct {
 func forEachHoldScript(t *testing.T, test func(holdScript)) {
 	for program, file := range map[string]string{"python3": "hold.py", "node": "hold.mjs"} {
 		t.Run(program, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			prereq.Programs(t, program)
 			test(holdScript{newScriptHost(t), program, "testdata/apps/" + file})
 		})
@@ -137,7 +138,7 @@ func (h holdScript) hold(server string, args ...string) *cluster.Daemon {
 }
 
 func TestThePythonClientSurvivesForksAndEventLoops(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Programs(t, "python3")
 	h := newScriptHost(t)
 	secure, ca := h.serveTLS()
@@ -154,7 +155,7 @@ func TestThePythonClientSurvivesForksAndEventLoops(t *testing.T) {
 }
 
 func TestAForkedChildUnderGeventLeavesItsParentAlone(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.File(t, "/usr/lib/python3/dist-packages/gevent/__init__.py")
 	h := newScriptHost(t)
 	d := h.start(h.memberURL, "/usr/bin/python3", "testdata/apps/green.py")
@@ -164,7 +165,7 @@ func TestAForkedChildUnderGeventLeavesItsParentAlone(t *testing.T) {
 }
 
 func TestTheNodeClientWaitsForAHugeTimeout(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Programs(t, "node")
 	slow := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
 		time.Sleep(100 * time.Millisecond)
@@ -181,7 +182,7 @@ func TestTheNodeClientWaitsForAHugeTimeout(t *testing.T) {
 }
 
 func TestScriptsNackWithALongReasonInAnyAlphabet(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Programs(t, "python3", "node")
 	h := newScriptHost(t)
 	// Without the nack, the second attempt would come only after the claim's hour.
@@ -210,7 +211,7 @@ await client.work('node', handle, { ttl: 3600 })`
 }
 
 func TestScriptsRetryReleases(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	forEachHoldScript(t, func(h holdScript) {
 		// Each release first fails, and then succeeds but loses its response.
 		var refused, lost sync.Map
@@ -244,7 +245,7 @@ func TestScriptsRetryReleases(t *testing.T) {
 }
 
 func TestScriptsDoNotAwaitAFrozenRenewal(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	forEachHoldScript(t, func(h holdScript) {
 		var frozen atomic.Bool
 		var waiting atomic.Int32
@@ -273,7 +274,7 @@ func TestScriptsDoNotAwaitAFrozenRenewal(t *testing.T) {
 }
 
 func TestScriptsTrustACAAndReportOtherCertificates(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	forEachHoldScript(t, func(h holdScript) {
 		server, ca := h.serveTLS()
 		h.stop(h.hold(server, "1", "lease", ca))
@@ -289,7 +290,7 @@ func TestScriptsTrustACAAndReportOtherCertificates(t *testing.T) {
 }
 
 func TestScriptsRegisterWithACheck(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	forEachHoldScript(t, func(h holdScript) {
 		addr := cluster.FreeAddrOn(h.T, "127.0.0.1")
 		_, port, _ := strings.Cut(addr, ":")
@@ -344,7 +345,7 @@ func TestScriptsRegisterWithACheck(t *testing.T) {
 }
 
 func TestGunicornStaysInLookupsThroughReloads(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Programs(t, "gunicorn")
 	h := newScriptHost(t)
 	_, port, _ := strings.Cut(cluster.FreeAddrOn(t, "127.0.0.1"), ":")
@@ -383,7 +384,7 @@ func TestGunicornStaysInLookupsThroughReloads(t *testing.T) {
 }
 
 func TestNodeThrowsOnUnknownOptions(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Programs(t, "node")
 	script := `import assert from 'node:assert'
 import { Client } from '` + harness.Must[string](t)(filepath.Abs("../../../../sdk/node/muster.mjs")) + `'

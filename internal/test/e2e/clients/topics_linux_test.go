@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // A topicScript is a program in testdata/apps that uses the topic news.
@@ -27,7 +28,7 @@ type topicScript struct {
 func forEachTopicScript(t *testing.T, test func(topicScript)) {
 	for program, file := range map[string]string{"python3": "topic.py", "node": "topic.mjs"} {
 		t.Run(program, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			prereq.Programs(t, program)
 			test(topicScript{newScriptHost(t), program, "testdata/apps/" + file})
 		})
@@ -59,7 +60,7 @@ func (h topicScript) expect(d *cluster.Daemon, success bool, want string) {
 }
 
 func TestScriptsShareACursorWithCtl(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	forEachTopicScript(t, func(h topicScript) {
 		const cursor = "team a/b"
 		h.env = append(h.env, "MUSTER_KEYS="+h.memberURL)
@@ -94,7 +95,7 @@ func TestScriptsShareACursorWithCtl(t *testing.T) {
 }
 
 func TestScriptsResumeBeforeTheirFirstMessage(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	forEachTopicScript(t, func(h topicScript) {
 		// The proxy cuts the first stream within its first message.
 		var cut atomic.Bool
@@ -122,7 +123,7 @@ func TestScriptsResumeBeforeTheirFirstMessage(t *testing.T) {
 }
 
 func TestScriptsRepeatOnlyAPublishThatHadNoEffect(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	forEachTopicScript(t, func(h topicScript) {
 		// The first request for each value gets the response that the value names.
 		var seen sync.Map
@@ -158,7 +159,7 @@ func TestScriptsRepeatOnlyAPublishThatHadNoEffect(t *testing.T) {
 }
 
 func TestScriptsReportAFailureAndFollowAMove(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	forEachTopicScript(t, func(h topicScript) {
 		h.env = append(h.env, "MUSTER_KEYS="+h.memberURL)
 		h.publish("fail", "seek", "unwanted", "unwanted", "a")

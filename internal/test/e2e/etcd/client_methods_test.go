@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/client/v3/kubernetes"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // callError wraps the error of a failed call in a row of the test table.
@@ -44,6 +45,7 @@ func outcome(row func() any) (text string) {
 // the important methods in depth. The test fails if a newer client adds a method that is missing
 // from the table.
 func TestEveryEtcdClientMethodWorks(t *testing.T) {
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 1)
 	ctx := harness.Within(t, 2*harness.WaitTimeout)
 	cl := harness.Connect(t, c.Endpoints()...)

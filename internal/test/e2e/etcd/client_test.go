@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // A compatTest checks one feature with etcd's official client. It has exclusive use of the key
@@ -50,15 +51,19 @@ func compatTests() []compatTest {
 	}
 }
 
-func TestCompatEtcdClientWithOneMember(t *testing.T) { runCompat(t, harness.StartCluster(t, 1)) }
+func TestCompatEtcdClientWithOneMember(t *testing.T) {
+	slot.Parallel(t)
+	runCompat(t, harness.StartCluster(t, 1))
+}
 
 // These tests need one leader throughout, which a short stall of a busy machine must not depose.
 func TestCompatEtcdClientWithThreeMembers(t *testing.T) {
+	slot.Parallel(t)
 	runCompat(t, harness.StartCluster(t, 3, "--election-timeout=1000"))
 }
 
 func TestCompatEtcdClientOverTLSWithUsers(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	runCompat(t, harness.StartSecured(t, "m1", "m2", "m3"))
 }
 
@@ -73,6 +78,7 @@ func runCompat(t *testing.T, c *harness.Cluster) {
 // Many programs always authenticate, and continue if the server replies that authentication is
 // disabled.
 func TestCompatLoginWithoutUsers(t *testing.T) {
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 1)
 	cl, err := clientv3.New(clientv3.Config{
 		Endpoints: c.Endpoints(), DialTimeout: harness.WaitTimeout, Username: "vault", Password: "secret",

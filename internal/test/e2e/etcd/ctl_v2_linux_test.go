@@ -11,10 +11,11 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/paste"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestEachV2CommandWorksOrPrintsALineThatWorks(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	member := harness.StartCluster(t, 1, "--bcrypt-cost=4").Members[0]
 	env := []string{
 		"MUSTERCTL_ENDPOINTS=" + member.URL(member.Client), "PATH=" + filepath.Dir(harness.Muster) + ":/bin",
@@ -65,7 +66,7 @@ func TestEachV2CommandWorksOrPrintsALineThatWorks(t *testing.T) {
 }
 
 func TestListsNameTheirColumnsOnATerminal(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	env := []string{"MUSTERCTL_ENDPOINTS=" + harness.StartCluster(t, 1).Members[0].Client}
 	const record = `{"ns":"default","svc":"api","id":"a","node":"h1","endpoints":[{"addr":"10.0.0.1","port":80}]}`
 	harness.RunProgram(t, env, "", harness.Muster, "ctl", "put", "/muster/v1/inst/default/api/a", record)

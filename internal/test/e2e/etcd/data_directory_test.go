@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // newRoot returns a directory that looks like the root of a freshly formatted volume.
@@ -26,7 +27,7 @@ func newRoot(t *testing.T) string {
 }
 
 func TestDataMayLiveAtAVolumesRoot(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	first := harness.NewMember(t, "m1", "--unsafe-no-fsync", "--wal-dir="+newRoot(t))
 	first.Dir = newRoot(t)
 	first.Start(t)
@@ -65,7 +66,7 @@ func TestDataMayLiveAtAVolumesRoot(t *testing.T) {
 // The test invokes the binary under the names of etcd's tools, one after another. Each tool must
 // find the files that the previous one wrote.
 func TestRestoreAndStartUnderEtcdToolNames(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	old := harness.NewMember(t, "old", "--unsafe-no-fsync")
 	old.Start(t)
 	harness.Put(t, harness.Connect(t, old.Client), "k", "kept")

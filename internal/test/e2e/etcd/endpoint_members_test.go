@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // wantSynced checks the endpoints that etcd's client has after reading the member list.
@@ -28,7 +29,7 @@ func wantSynced(t *testing.T, cfg clientv3.Config, endpoint, want string) {
 }
 
 func TestGRPCProxyListsItselfToEtcdClients(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	member := harness.StartCluster(t, 1).Members[0].Client
 	proxy := harness.StartGRPCProxy(t, "--endpoints", member)
 	published := cluster.StartProxy(t, proxy).Endpoints[0]
@@ -49,7 +50,7 @@ func TestGRPCProxyListsItselfToEtcdClients(t *testing.T) {
 }
 
 func TestAgentListsAPlainClustersMembers(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	member := harness.StartCluster(t, 1).Members[0].Client
 	h := harness.NewAgentHost(t, t.TempDir(), "services: []\n")
 	h.Start(t, harness.Muster, member)
@@ -57,7 +58,7 @@ func TestAgentListsAPlainClustersMembers(t *testing.T) {
 }
 
 func TestAgentListsItselfToCallersThatLackTheMembersTLS(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	c.Ctl(t, "user", "add", "shop:a-long-password")
 	member, dir := "https://"+c.Members[0].Client, c.Profile("default")

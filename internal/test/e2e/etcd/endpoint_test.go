@@ -10,6 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // startBehindAgent starts a member with TLS and authentication, and an agent that listens on the
@@ -37,19 +38,19 @@ func startBehindAgent(t *testing.T) (c *harness.Cluster, restart func()) {
 }
 
 func TestCompatEtcdClientThroughAnAgentOverTLSWithUsers(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, _ := startBehindAgent(t)
 	runCompat(t, c)
 }
 
 func TestCompatEtcdctlThroughAnAgentOverTLSWithUsers(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, _ := startBehindAgent(t)
 	runEtcdctl(t, c)
 }
 
 func TestEtcdEndpointHidesAgentIdentityAndSurvivesOutage(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, restart := startBehindAgent(t)
 	m := c.Members[0]
 	e, _ := harness.RootLoginFor(m.Client)
@@ -85,7 +86,7 @@ func TestEtcdEndpointHidesAgentIdentityAndSurvivesOutage(t *testing.T) {
 }
 
 func TestEtcdEndpointFailsOverFromHungOrDeadMembers(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, address := harness.StartCluster(t, 3), harness.FreePort(t)
 	harness.StartEndpoint(t, "agent", "--data-dir", t.TempDir(), "--endpoints",
 		strings.Join(c.Endpoints(), ","), "--etcd-listen", address)

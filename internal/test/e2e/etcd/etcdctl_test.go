@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func startEtcdctl(t *testing.T, e harness.Etcdctl, args ...string) *harness.Process {
@@ -20,9 +21,18 @@ func startEtcdctl(t *testing.T, e harness.Etcdctl, args ...string) *harness.Proc
 	return harness.Start(t, program.NewOutput(), t.TempDir(), e.Env(), e.Path, args...)
 }
 
-func TestCompatEtcdctlWithOneMember(t *testing.T)    { runEtcdctl(t, harness.StartCluster(t, 1)) }
-func TestCompatEtcdctlWithThreeMembers(t *testing.T) { runEtcdctl(t, harness.StartCluster(t, 3)) }
+func TestCompatEtcdctlWithOneMember(t *testing.T) {
+	slot.Parallel(t)
+	runEtcdctl(t, harness.StartCluster(t, 1))
+}
+
+func TestCompatEtcdctlWithThreeMembers(t *testing.T) {
+	slot.Parallel(t)
+	runEtcdctl(t, harness.StartCluster(t, 3))
+}
+
 func TestCompatEtcdctlOverTLSWithUsers(t *testing.T) {
+	slot.Parallel(t)
 	runEtcdctl(t, harness.StartSecured(t, "m1", "m2", "m3"))
 }
 

@@ -11,11 +11,13 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // These tests cover etcd's less common flags. docs/reference/etcd-flags.md lists all flags.
 
 func TestSeparateHTTPPortAndWALDirectory(t *testing.T) {
+	slot.Parallel(t)
 	web, home := harness.FreePort(t), t.TempDir()
 	logFile := filepath.Join(home, "log.json")
 	m := harness.NewMember(t, "m1", "--listen-client-http-urls=http://"+web,
@@ -73,6 +75,7 @@ func TestSeparateHTTPPortAndWALDirectory(t *testing.T) {
 }
 
 func TestBootstrapWithDiscoveryToken(t *testing.T) {
+	slot.Parallel(t)
 	registry := harness.StartCluster(t, 1).Members[0]
 	harness.Put(t, harness.Connect(t, registry.Client), "/_etcd/registry/new/_config/size", "3")
 	c := &harness.Cluster{}

@@ -8,6 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // The data directories were produced by these steps:
@@ -19,7 +20,7 @@ import (
 //   - enable authentication, and put app/1 to app/8 as anne;
 //   - as root, run a transaction that checks a=2 and puts a=3 and last=x.
 func TestImportEtcdDataDirectory(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	files, err := filepath.Glob("testdata/etcd/killed-*.tar.bz2")
 	if err != nil || len(files) != 3 {
 		t.Fatalf("%v, %v", files, err)

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // An oldEtcd is a real etcd 3.4 with its v2 API.
@@ -107,7 +108,7 @@ func (n *listedV2Node) flatten() []string {
 }
 
 func TestImportedV2KeysReadAsInEtcd(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for _, snapshotCount := range []string{"5", "100000"} {
 		t.Run("a snapshot after "+snapshotCount, func(t *testing.T) {
 			e := startOldEtcd(t, "--snapshot-count", snapshotCount)
@@ -163,7 +164,7 @@ func TestImportedV2KeysReadAsInEtcd(t *testing.T) {
 }
 
 func TestARefusedImportSucceedsAfterItsRemedy(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	e, m := startOldEtcd(t), harness.NewMember(t, "m1")
 	cl := harness.Connect(t, e.url)
 	harness.Put(t, cl, "/app/v3", "old")

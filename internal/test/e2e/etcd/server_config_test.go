@@ -16,11 +16,13 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // Scripts, dashboards and clients written for etcd must keep working when Muster replaces it.
 
 func TestMemberStartsWithEtcdConfiguration(t *testing.T) {
+	slot.Parallel(t)
 	sample, err := filepath.Abs("testdata/etcd.conf.yml")
 	if err != nil {
 		t.Fatal(err)
@@ -75,6 +77,7 @@ func TestMemberStartsWithEtcdConfiguration(t *testing.T) {
 }
 
 func TestLeasesAreListedByExpiryAndTheHashOutlivesARestart(t *testing.T) {
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 1)
 	m := c.Members[0]
 	cl := harness.Connect(t, m.Client)
@@ -116,6 +119,7 @@ func TestLeasesAreListedByExpiryAndTheHashOutlivesARestart(t *testing.T) {
 }
 
 func TestStrictReconfigCheckFollowsReceivingMember(t *testing.T) {
+	slot.Parallel(t)
 	c := harness.NewCluster(t, 3)
 	lax := c.Members[1]
 	lax.Args = append(lax.Args, "--strict-reconfig-check=false")

@@ -30,6 +30,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 var alertsToo = flag.Bool("alerts", false, "fire every alert in a real Prometheus, which takes some minutes")
@@ -519,7 +520,7 @@ func TestEveryAlertFiresOnlyForItsFault(t *testing.T) {
 	t.Run("broken", func(t *testing.T) {
 		for name, ail := range alertScenarios {
 			t.Run(name, func(t *testing.T) {
-				t.Parallel()
+				slot.Parallel(t)
 				job := "muster-and-etcd-" + strings.ReplaceAll(name, " ", "-")
 				wanted := ail(t, func(members ...*harness.Member) { m.scrape(t, job, members...) })
 				deadline := time.Now().Add(5 * time.Minute)

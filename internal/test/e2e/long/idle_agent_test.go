@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -23,7 +24,7 @@ func TestAnIdleAgentSendsLittleButRenewals(t *testing.T) {
 	}
 	for _, name := range []string{"enrolled-all", "enrolled-used", "password-all", "password-used", "enrolled-portless"} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			login, mode, _ := strings.Cut(name, "-")
 			c, metricsAddrs := harness.StartMetered(t)
 			for _, user := range []string{"agent", "reader"} {

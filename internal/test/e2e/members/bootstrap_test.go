@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/transport"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // addMember adds a member through cl and returns it, configured with the flags to join.
@@ -35,7 +36,7 @@ func addMember(t *testing.T, cl *clientv3.Client, name string, others ...*harnes
 // A cluster grows from one member to three. The first member then loses its disk, and its
 // supervisor restarts it with the original bootstrap command.
 func TestWipedMemberRefusesOriginalBootstrapCommand(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	first := harness.NewMember(t, "m1")
 	first.Start(t)
 	cl := harness.Connect(t, first.Client)
@@ -79,7 +80,7 @@ func TestWipedMemberRefusesOriginalBootstrapCommand(t *testing.T) {
 // A restarted member must not answer clients as soon as its port opens. It must first apply the
 // writes that were acknowledged while it was down.
 func TestRestartedMemberCatchesUpBeforeAnswering(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 3)
 	late := c.Members[2]
 	late.Kill()
@@ -111,7 +112,7 @@ func TestRestartedMemberCatchesUpBeforeAnswering(t *testing.T) {
 // Move the hosts of a running cluster, one at a time, to a new cluster that has a different cluster
 // token.
 func TestNewClusterBootstrapsOnHostsOfRunningCluster(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	old := harness.StartCluster(t, 3)
 	for i, m := range old.Members {
 		m.Kill()
@@ -130,7 +131,7 @@ func TestNewClusterBootstrapsOnHostsOfRunningCluster(t *testing.T) {
 // This simulates a member in a container, which has no configured name and gets a new address at
 // each start.
 func TestSingleMemberRestartsWithChangedBootstrapFlags(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := harness.NewMember(t, "default")
 	m.Args = []string{"--initial-advertise-peer-urls=http://localhost:" + portOf(m.Peer)}
 	m.Start(t)
@@ -165,7 +166,7 @@ func portOf(addr string) string { return addr[strings.LastIndexByte(addr, ':')+1
 // If a copy of a running member's data directory could start, two processes would share one raft
 // vote.
 func TestCopyOfRunningMemberDoesNotStart(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	first := harness.NewMember(t, "m1")
 	first.Start(t)
 	second := addMember(t, harness.Connect(t, first.Client), "m2", first)
@@ -195,7 +196,7 @@ func TestCopyOfRunningMemberDoesNotStart(t *testing.T) {
 // A member is configured to join one cluster but has the data of another. If it started anyway,
 // there would be two healthy clusters, each receiving some of the clients' writes.
 func TestMemberWithOtherClusterDataRefusesToJoin(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster, own := harness.NewMember(t, "m1"), harness.NewMember(t, "m2")
 	cluster.Start(t)
 	own.Start(t)
@@ -220,7 +221,7 @@ func TestMemberWithOtherClusterDataRefusesToJoin(t *testing.T) {
 // A member may be started before the cluster that it is configured to join. In that case, it cannot
 // detect at startup that its data belongs to another cluster.
 func TestMemberReportsClusterMismatchUntilFlagsAreFixed(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster, own := harness.NewMember(t, "m1"), harness.NewMember(t, "m2")
 	own.Start(t)
 	own.Stop(t)
@@ -248,7 +249,7 @@ func TestMemberReportsClusterMismatchUntilFlagsAreFixed(t *testing.T) {
 }
 
 func TestEmptyMembersDoNotBootstrapBesideTheirRecoveredPeer(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 3)
 	for _, m := range c.Members {
 		m.Kill()

@@ -11,9 +11,11 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestHistoryFollowsTheSizeOfTheSmallestVolume(t *testing.T) {
+	slot.Parallel(t)
 	v := harness.NewVolume(t, "400m") // its capacity is about 17 MiB
 	c := harness.NewCluster(t, 2, "--auto-compaction-retention", "auto")
 	leader, follower := c.Members[0], c.Members[1]
@@ -37,6 +39,7 @@ func TestHistoryFollowsTheSizeOfTheSmallestVolume(t *testing.T) {
 }
 
 func TestUndoAndImportTakeTheSpaceOfOlderHistory(t *testing.T) {
+	slot.Parallel(t)
 	const keys, quota = 30, 8 << 20
 	value := strings.Repeat("x", 100<<10)
 	for _, command := range []string{"undo", "import"} {

@@ -6,10 +6,11 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestTheLeaderCompactsForAFollowerWithLessMemory(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartStableCluster(t, 3, "--auto-compaction-retention=auto")
 	leader := c.Leader(t, harness.Connect(t, c.Endpoints()...))
 	small := c.Members[(slices.Index(c.Members, leader)+1)%3]

@@ -12,6 +12,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // secureRequest returns the response of m and its body. The user has the form name:password, or is
@@ -48,7 +49,7 @@ func resolveStale(m *harness.Member, name string) (found, stale bool) {
 }
 
 func TestRestartedSurvivorAnswersFromItsOwnData(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 3, "--enable-v2")
 	m, admin := c.Members[0], harness.ProfileTLS(t, c.Profile("default"))
 	anonymous := admin.Clone()
@@ -107,7 +108,7 @@ func TestRestartedSurvivorAnswersFromItsOwnData(t *testing.T) {
 }
 
 func TestTokenReplacesOnlyADeadMemberAtANewAddress(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 3)
 	old, successor := c.Members[2], c.NewMember(t)
 	successor.Name = old.Name

@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // demoProcesses returns the paths in /proc of the demo's children, whose home is below tmp.
@@ -38,7 +39,7 @@ func requireDemoGone(t *testing.T, tmp string) {
 }
 
 func TestTheScriptedDemoMeasuresEachEvent(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	tmp := t.TempDir()
 	// The children would not start if they saw the user's settings.
 	p := harness.Start(t, program.NewOutput(), tmp,
@@ -63,7 +64,7 @@ func TestTheScriptedDemoMeasuresEachEvent(t *testing.T) {
 }
 
 func TestKeysDriveTheDemo(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	tmp := t.TempDir()
 	r := harness.StartOnTerminal(t, []string{"TMPDIR=" + tmp}, nil, "demo")
 	harness.MustRequest(t, "", "GET", r.Await(t, `Console +http://(\S+)`)[1], "")
@@ -107,7 +108,7 @@ func TestKeysDriveTheDemo(t *testing.T) {
 }
 
 func TestNoProcessOutlivesTheDemo(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for _, signal := range []syscall.Signal{syscall.SIGHUP, syscall.SIGKILL} {
 		tmp := t.TempDir()
 		p := harness.Start(t, program.NewOutput(), tmp, []string{"TMPDIR=" + tmp}, harness.Muster, "demo")

@@ -9,9 +9,11 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestFullDiskStopsMemberWithoutLosingAcknowledgedWrites(t *testing.T) {
+	slot.Parallel(t)
 	v := harness.NewVolume(t, "150m")
 	m := harness.NewMember(t, "m1")
 	m.Dir = filepath.Join(v.Dir, "data")
@@ -49,6 +51,7 @@ func TestFullDiskStopsMemberWithoutLosingAcknowledgedWrites(t *testing.T) {
 // A restart must work on an almost full disk. In particular, it must not need room for a whole new
 // log segment.
 func TestAMemberOnAnAlmostFullDiskStartsAgain(t *testing.T) {
+	slot.Parallel(t)
 	v := harness.NewVolume(t, "160m")
 	m := harness.NewMember(t, "m1")
 	m.Dir = filepath.Join(v.Dir, "data")
@@ -74,6 +77,7 @@ func TestAMemberOnAnAlmostFullDiskStartsAgain(t *testing.T) {
 }
 
 func TestAReadOnlyDiskIsRefusedAtStart(t *testing.T) {
+	slot.Parallel(t)
 	v := harness.NewVolume(t, "150m")
 	m := harness.NewMember(t, "m1")
 	m.Dir = filepath.Join(v.Dir, "data")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/paste"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // awaitAdvice waits until doctor prints a command that contains start, and returns that command.
@@ -30,7 +31,7 @@ func shellFor(t *testing.T, m *harness.Member) *paste.Shell {
 }
 
 func TestDeadLettersAreReplayedAsAdvisedWhateverTheQueuesName(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := harness.StartCluster(t, 1).Members[0]
 	sh := shellFor(t, m)
 	queue := m.Client + "/v1/queues/-1%20it's%60"
@@ -48,7 +49,7 @@ func TestDeadLettersAreReplayedAsAdvisedWhateverTheQueuesName(t *testing.T) {
 }
 
 func TestTheAdviceForAFailedWorkerShowsIt(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := harness.StartCluster(t, 1).Members[0]
 	sh := shellFor(t, m)
 	program := harness.NewMember(t, "program") // any program with a port
@@ -67,7 +68,7 @@ func TestTheAdviceForAFailedWorkerShowsIt(t *testing.T) {
 }
 
 func TestARoleThatApplySkipsIsGrantedAsAdvised(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	sh := c.Shell(t)
 	out := sh.Run(t, `set -e; muster ctl role add base; muster ctl role add -- '-shop readers'

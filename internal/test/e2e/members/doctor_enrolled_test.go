@@ -11,10 +11,11 @@ import (
 	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestDoctorTellsOnlyRootAboutTheCAAndRevokedHosts(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 2)
 	const advice = "The CA keys have not been exported"
 	harness.Eventually(t, "a new cluster is well, with advice", func() bool {

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // awaitDoctorOutput waits until muster ctl doctor prints all of wants. Some problems take a moment
@@ -44,7 +45,7 @@ func awaitDoctorOutput(t *testing.T, args []string, wants ...string) {
 
 // Each faulty cluster is repaired with the remedy that the doctor prints.
 func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := newJoiningCluster(t, 3, "")
 	m1, m2, m3 := c.Members[0], c.Members[1], c.Members[2]
 	v := harness.NewVolume(t, "400m")
@@ -191,7 +192,7 @@ func startSkewProxy(t *testing.T, to string) string {
 }
 
 func TestTheDoctorSeesACertificateThatIsAboutToExpire(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	d := harness.IssueCertificates(t, "m1")
 	c := harness.NewCluster(t, 1)
 	c.Secure(d)

@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/paste"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // addUnstartedVoter adds a second voter to a cluster of one, as etcdctl may, and returns doctor's
@@ -32,10 +33,10 @@ func requireGreetingAndWrites(t *testing.T, sh *paste.Shell) {
 }
 
 func TestDoctorsAdviceForAnUnstartedVoterRestoresTheQuorum(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	stage := func(t *testing.T) (*harness.Member, *paste.Shell, string) {
 		t.Helper()
-		t.Parallel()
+		slot.Parallel(t)
 		m, sh := harness.StartCluster(t, 1).Members[0], paste.NewShell(t, harness.Muster)
 		sh.Env = []string{"MUSTERCTL_ENDPOINTS=" + m.Client}
 		out := sh.Run(t, "muster ctl member add learner --learner --peer-urls http://"+harness.FreePort(t))
@@ -64,7 +65,7 @@ func TestDoctorsAdviceForAnUnstartedVoterRestoresTheQuorum(t *testing.T) {
 	})
 
 	t.Run("secure", func(t *testing.T) {
-		t.Parallel()
+		slot.Parallel(t)
 		c := harness.StartManaged(t, 1)
 		first, second, sh := c.Members[0], c.NewMember(t), c.AdminShell(t)
 		report := addUnstartedVoter(t, sh, second.URL(second.Peer))
@@ -81,7 +82,7 @@ func TestDoctorsAdviceForAnUnstartedVoterRestoresTheQuorum(t *testing.T) {
 }
 
 func TestDoctorTellsAnUnstartedLearnerOfASecureClusterToEnroll(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	m, sh := c.NewMember(t), c.AdminShell(t)
 	sh.Run(t, "muster ctl member add second --learner --peer-urls "+m.URL(m.Peer))
@@ -95,7 +96,7 @@ func TestDoctorTellsAnUnstartedLearnerOfASecureClusterToEnroll(t *testing.T) {
 }
 
 func TestCtlTellsTheOnlyAdministratorHowToReplaceALostProfile(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	m, sh := c.Members[0], c.AdminShell(t)
 	sh.Run(t, "muster ctl put greeting hello")

@@ -6,10 +6,11 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestTheDoctorNamesAFollowerThatNearsItsMemory(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 3, "--quota-backend-bytes=1000000000000000", "--initial-auto-compaction-retention=0")
 	leader := c.Leader(t, harness.Connect(t, c.Endpoints()...))
 	args := []string{"--endpoints=" + leader.Client}

@@ -6,10 +6,11 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestAProfileJudgesAndFollowsThePresentMembers(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		laptop, m4 := p.Host("laptop"), p.AddHost("m4", "10.0.0.4")
 		laptop.Run("cp -a ~/.config/muster/profiles/default ~/idle")
@@ -27,7 +28,7 @@ func TestAProfileJudgesAndFollowsThePresentMembers(t *testing.T) {
 }
 
 func TestADrillLeavesProductionAlone(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		p.Host("b1").Stop()
 		laptop := p.Host("laptop")
@@ -59,7 +60,7 @@ func TestADrillLeavesProductionAlone(t *testing.T) {
 }
 
 func TestTheDoctorJudgesAClusterThroughATunnel(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := newJoiningCluster(t, 3, "")
 	for _, m := range c.Members {
 		m.Args = append(m.Args, "--advertise-client-urls=http://"+cluster.FreeAddr(t))

@@ -9,10 +9,11 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/paste"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestDoctorAdvisesAVolumeThatHasRoomForHistory(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	v, m := harness.NewVolume(t, "384m"), harness.NewMember(t, "m0", "--auto-compaction-retention=auto")
 	m.Dir = filepath.Join(v.Dir, "data")
 	m.Start(t)

@@ -6,10 +6,11 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestExplainWorksThroughAnAgentWhileMembersFail(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 3, "--bcrypt-cost=4")
 	direct := incident{t, c.Members[0], c.Members[0]}
 	for _, command := range []string{"put k v", "user add root:secret", "user grant-role root root", "auth enable"} {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // An incident is a test case in which real processes, connected to one member, cause a problem. The
@@ -215,7 +216,7 @@ var incidents = map[string]func(incident){
 }
 
 func TestExplainNamesTheCauseOfAnIncident(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 3, "--election-timeout=2000")
 	done := make(chan bool)
 	// The subtests mostly wait, so run them all at once regardless of the number of processors.
@@ -228,7 +229,7 @@ func TestExplainNamesTheCauseOfAnIncident(t *testing.T) {
 }
 
 func TestExplainReportsMemberDowntime(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 3, "--election-timeout=1000")
 	m1, m2, m3 := c.Members[0], c.Members[1], c.Members[2]
 	i := incident{t, m3, m1}
@@ -260,7 +261,7 @@ func TestExplainReportsMemberDowntime(t *testing.T) {
 }
 
 func TestExplainAndTopNameUsersOverTLS(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := harness.NewMember(t, "m", "--auto-tls", "--bcrypt-cost=4")
 	m.Args = append(m.Args, "--listen-client-urls=https://"+m.Client, "--advertise-client-urls=https://"+m.Client)
 	m.Start(t)

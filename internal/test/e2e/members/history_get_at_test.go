@@ -7,10 +7,11 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestWhoAndWhenSurviveRestartsOfAllMembers(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 3, "--bcrypt-cost=4")
 	i := incident{t, c.Members[0], c.Members[1]}
 	for _, command := range []string{
@@ -57,7 +58,7 @@ func TestWhoAndWhenSurviveRestartsOfAllMembers(t *testing.T) {
 }
 
 func TestGetAtWorksWithAProfile(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	c.Ctl(t, "put", "k", "old")
 	then := time.Now().Format(time.RFC3339Nano)

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // expectOnce requires each pattern to match one event, written as "USER|ACTION DETAIL".
@@ -44,7 +45,7 @@ func setPayHealth(p *cluster.Production, status registry.Status) {
 }
 
 func TestHistoryExplainsANight(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		laptop, m3 := p.Host("laptop"), p.Host("m3")
 		query := "muster ctl history -w json --since " + time.Now().UTC().Format(time.RFC3339Nano)
@@ -109,7 +110,7 @@ func TestHistoryExplainsANight(t *testing.T) {
 }
 
 func TestOutageIsNamedToThoseWhoMayReadIt(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		laptop := p.Host("laptop")
 		laptop.Run(`muster ctl role add prometheus --for metrics
@@ -144,7 +145,7 @@ func TestOutageIsNamedToThoseWhoMayReadIt(t *testing.T) {
 }
 
 func TestHistoryNamesARevokedCaller(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		p.Host("m1").Run("muster ctl identity revoke client:anne")
 		p.Host("laptop").Await("! muster ctl get greeting")
@@ -153,7 +154,7 @@ func TestHistoryNamesARevokedCaller(t *testing.T) {
 }
 
 func TestHistoryCountsTheKeysOfALargeDeletion(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 1, "--history-keys=/config/")
 	client, endpoint := harness.Connect(t, c.Endpoints()...), "--endpoints="+c.Members[0].Client
 	for i := 100; i < 300; i++ {

@@ -8,10 +8,11 @@ import (
 
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestHistoryNamesWhoDeregistered(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := harness.StartCluster(t, 1).Members[0]
 	ctl := func(args string) string {
 		cmd := exec.Command(harness.Muster, strings.Fields("ctl --endpoints="+m.Client+" "+args)...)
@@ -56,7 +57,7 @@ func TestHistoryNamesWhoDeregistered(t *testing.T) {
 }
 
 func TestAHostsHistoryIncludesChangesOfItsInstances(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := harness.StartCluster(t, 1).Members[0]
 	ctl := func(args string) string {
 		cmd := exec.Command(harness.Muster, strings.Fields("ctl --endpoints="+m.Client+" "+args)...)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // newJoiningCluster returns a cluster whose members share a peer list and authenticate with either
@@ -48,10 +49,10 @@ func newJoiningCluster(t *testing.T, n int, d cluster.PKI) *harness.Cluster {
 }
 
 func TestWipedMembersRejoinWithSameCommandLine(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for _, secure := range []bool{false, true} {
 		t.Run(fmt.Sprintf("TLS %t", secure), func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			var d cluster.PKI
 			var config *tls.Config
 			if secure {
@@ -74,7 +75,7 @@ func TestWipedMembersRejoinWithSameCommandLine(t *testing.T) {
 }
 
 func TestRejectedJoinReportsReason(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := newJoiningCluster(t, 1, "")
 	first := c.Members[0]
 	first.Start(t)

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // hangDisk delays every sync of the member's files by a minute, like a volume that has lost its
@@ -45,7 +46,7 @@ func requireHeld(t *testing.T, cl *clientv3.Client, key string) {
 }
 
 func TestLockSurvivesHungLeaderDisk(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 3)
 	old := c.Leader(t, harness.Connect(t, c.Endpoints()...))
 	var healthy []string
@@ -78,6 +79,7 @@ func TestLockSurvivesHungLeaderDisk(t *testing.T) {
 
 // The connection to the leader drops its in-flight data and recovers before the election timeout.
 func TestLockSurvivesBriefPeerDisconnection(t *testing.T) {
+	slot.Parallel(t)
 	c := harness.NewCluster(t, 3)
 	wires := map[*harness.Member]*cluster.Proxy{}
 	initial := "--initial-cluster="

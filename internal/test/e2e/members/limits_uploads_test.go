@@ -7,9 +7,11 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestUploadsThatFillTheBudgetDoNotWaitForEachOther(t *testing.T) {
+	slot.Parallel(t)
 	m := harness.NewMember(t, "uploads", "--unsafe-no-fsync")
 	m.Start(t)
 	t.Cleanup(http.DefaultClient.CloseIdleConnections)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
 )
@@ -32,6 +33,7 @@ func startWatches(ctx context.Context, t *testing.T, c *sdk.Client, n int) <-cha
 }
 
 func TestAnOrdinaryUserHasThousandsOfWatchesAndRenewsLeases(t *testing.T) {
+	slot.Parallel(t)
 	password := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(password, []byte("secret"), 0o600); err != nil {
 		t.Fatal(err)
@@ -63,7 +65,7 @@ func TestAnOrdinaryUserHasThousandsOfWatchesAndRenewsLeases(t *testing.T) {
 }
 
 func TestALastingRefusalOfAWatchIsReportedAndABriefOneIsRetried(t *testing.T) {
-	t.Parallel() // it waits for the SDK to give up
+	slot.Parallel(t) // it waits for the SDK to give up
 	m := harness.NewMember(t, "refusals", "--max-concurrent-streams=4")
 	m.Start(t)
 	c := harness.OpenWatchClient(t, m.Client, "", "")

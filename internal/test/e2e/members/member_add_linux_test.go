@@ -7,6 +7,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/paste"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // refusedAddition returns the error of a "member add" that must leave the members as they are.
@@ -33,10 +34,10 @@ func awaitVoters(t *testing.T, sh *paste.Shell, n int) {
 }
 
 func TestMemberAddRefusesASecondVoterAndPrintsStepsThatWork(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	stage := func(t *testing.T) (sh *paste.Shell, peer, advice string) {
 		t.Helper()
-		t.Parallel()
+		slot.Parallel(t)
 		sh, peer = paste.NewShell(t, harness.Muster), "http://"+harness.FreePort(t)
 		sh.Env = []string{"MUSTERCTL_ENDPOINTS=" + harness.StartCluster(t, 1).Members[0].Client}
 		return sh, peer, refusedAddition(t, sh, "muster ctl member add m2 --peer-urls "+peer)
@@ -72,7 +73,7 @@ func TestMemberAddRefusesASecondVoterAndPrintsStepsThatWork(t *testing.T) {
 	})
 
 	t.Run("secure", func(t *testing.T) {
-		t.Parallel()
+		slot.Parallel(t)
 		c := harness.StartManaged(t, 1)
 		m, sh := c.NewMember(t), c.AdminShell(t)
 		advice := refusedAddition(t, sh, "muster ctl member add m2 --peer-urls "+m.URL(m.Peer))
@@ -84,7 +85,7 @@ func TestMemberAddRefusesASecondVoterAndPrintsStepsThatWork(t *testing.T) {
 }
 
 func TestMemberAddKeepsTheQuorumWithoutTheMembersOwnCheck(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, sh := harness.StartCluster(t, 3, "--strict-reconfig-check=false"), paste.NewShell(t, harness.Muster)
 	sh.Env = []string{"MUSTERCTL_ENDPOINTS=" + c.Members[0].Client}
 	c.Members[2].Stop(t)

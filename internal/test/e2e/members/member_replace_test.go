@@ -11,11 +11,12 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // Doctor prints the command, and the new member starts with exactly the settings that this prints.
 func TestAMemberWithoutItsDiskIsReplacedByOneCommand(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	// Disable the strict check, which would make the command wait until the members had been
 	// connected for five seconds.
 	c := harness.StartCluster(t, 3, "--strict-reconfig-check=false")

@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func greetingFlags(t *testing.T, more ...string) []string {
@@ -20,7 +21,7 @@ func greetingFlags(t *testing.T, more ...string) []string {
 }
 
 func TestAMemberGreetsWithAddressesAndACommandThatWork(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	r := harness.StartOnTerminal(t, nil, nil, greetingFlags(t)...)
 	r.Await(t, "Ctrl-C")
 	if screen := r.Screen(); strings.Contains(screen, "starting a member") {
@@ -38,7 +39,7 @@ func TestAMemberGreetsWithAddressesAndACommandThatWork(t *testing.T) {
 }
 
 func TestTheGreetingKeepsALogThatSomeoneMayNeed(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	const logLine = `"msg":"starting a member"`
 
 	t.Run("redirected", func(t *testing.T) {

@@ -15,9 +15,11 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestOversizedValueIsRejectedWithoutClosingConnection(t *testing.T) {
+	slot.Parallel(t)
 	m := harness.NewMember(t, "m1")
 	m.Start(t)
 	var dials int
@@ -52,6 +54,7 @@ func TestOversizedValueIsRejectedWithoutClosingConnection(t *testing.T) {
 }
 
 func TestGarbageOnEveryPortIsHarmless(t *testing.T) {
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 3)
 	m := c.Members[0]
 	cl := harness.Connect(t, m.Client)

@@ -10,6 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // probe sends an HTTP request to a member, with a timeout typical of a supervisor.
@@ -51,7 +52,7 @@ func requireAnswers(t *testing.T, addr, reason string) {
 }
 
 func TestUnreadyMemberReportsReason(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	metrics := harness.FreePort(t)
 	first, second := harness.NewMember(t, "m1"), harness.NewMember(t, "m2")
 	list := "--join=http://" + first.Peer + ",http://" + second.Peer
@@ -95,7 +96,7 @@ func TestUnreadyMemberReportsReason(t *testing.T) {
 }
 
 func TestALearnerIsReadyAtOnce(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	first := harness.NewMember(t, "m1")
 	first.Start(t)
 	cl := harness.Connect(t, first.Client)

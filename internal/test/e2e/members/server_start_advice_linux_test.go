@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/paste"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // serveWith replaces the member on h by one that the given command line starts.
@@ -38,7 +39,7 @@ func requireGreeting(t *testing.T, h *cluster.Host, flags string) {
 }
 
 func TestAMemberThatIsStartedAsAdvisedKeepsItsData(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithNetwork(t, "", func(p *cluster.Production) {
 		m := p.AddHost("m1", "10.0.0.1")
 		serveWith(m, "muster server --init 10.0.0.1")
@@ -80,7 +81,7 @@ func TestAMemberThatIsStartedAsAdvisedKeepsItsData(t *testing.T) {
 }
 
 func TestAdviceMendsACopiedOrMovedMember(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithNetwork(t, "", func(p *cluster.Production) {
 		m1, m2, m3 := p.AddHost("m1", "10.0.0.1"), p.AddHost("m2", "10.0.0.2"), p.AddHost("m3", "10.0.0.3")
 		const dir = `"it's data"`
@@ -121,7 +122,7 @@ func awaitNextSteps(t *testing.T, h *cluster.Host) string {
 }
 
 func TestACopyOfASingleMemberWarnsOfTheOriginal(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	original, twin := harness.StartCluster(t, 1).Members[0], cluster.NewServer(t, harness.Muster, "127.0.0.1", "m0")
 	harness.Put(t, harness.Connect(t, original.Client), "k", "v")
 	original.Stop(t)
@@ -135,7 +136,7 @@ func TestACopyOfASingleMemberWarnsOfTheOriginal(t *testing.T) {
 }
 
 func TestAdviceReturnsRootsFilesToTheMembersUser(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Root(t) // to run as another user
 	prereq.Programs(t, "setpriv")
 	sh := paste.NewShell(t, harness.Muster)

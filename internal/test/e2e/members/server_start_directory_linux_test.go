@@ -8,10 +8,11 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/paste"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestAdviceLeadsBackToARestoredDirectory(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithNetwork(t, "", func(p *cluster.Production) {
 		m := p.AddHost("m1", "10.0.0.1")
 		serveWith(m, "muster server --init 10.0.0.1")
@@ -35,7 +36,7 @@ func TestAdviceLeadsBackToARestoredDirectory(t *testing.T) {
 }
 
 func TestAMemberTakesItsProfileBackFromACopy(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithNetwork(t, "", func(p *cluster.Production) {
 		m, other := p.AddHost("m1", "10.0.0.1"), p.AddHost("m2", "10.0.0.2")
 		serveWith(m, "muster server --init 10.0.0.1")
@@ -54,7 +55,7 @@ func TestAMemberTakesItsProfileBackFromACopy(t *testing.T) {
 }
 
 func TestDoctorTellsACopyOfAMemberFromItsSecondAddress(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	original, twin := harness.StartCluster(t, 1).Members[0], cluster.NewServer(t, harness.Muster, "127.0.0.1", "m0")
 	original.Stop(t)
 	if err := os.CopyFS(twin.Dir, os.DirFS(original.Dir)); err != nil {
@@ -78,7 +79,7 @@ func TestDoctorTellsACopyOfAMemberFromItsSecondAddress(t *testing.T) {
 }
 
 func TestFullWidthPunctuationInServiceNamesIsPointedOut(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	sh, endpoint := paste.NewShell(t, harness.Muster), " --endpoints "+harness.StartCluster(t, 1).Members[0].Client
 	for command, want := range map[string]string{
 		"muster ctl role add r --for app --services web，db" + endpoint: `did you mean "web,db"`,

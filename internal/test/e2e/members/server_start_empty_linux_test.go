@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/paste"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // refusedUnderSystemd returns the error of a start that must fail without a change to any file, and
@@ -42,7 +43,7 @@ func plainServer(client, peerURL string) string {
 }
 
 func TestInitCreatesNoEmptyClusterBesideItsAdminProfile(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	sh := paste.NewShell(t, harness.Muster)
 	// The second cluster finds the profile's name taken, and adds a suffix.
 	for _, name := range []string{"default", "default-2"} {
@@ -72,7 +73,7 @@ func TestInitCreatesNoEmptyClusterBesideItsAdminProfile(t *testing.T) {
 }
 
 func TestAMemberCreatesNoEmptyClusterBesideAStoppedOne(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	sh, client, peer := paste.NewShell(t, harness.Muster), harness.FreePort(t), "http://"+harness.FreePort(t)
 	sh.Env = []string{"MUSTERCTL_ENDPOINTS=" + client}
 	server := plainServer(client, peer)
@@ -101,10 +102,10 @@ func TestAMemberCreatesNoEmptyClusterBesideAStoppedOne(t *testing.T) {
 }
 
 func TestAMemberStartsEmptyBesideItsStoppedPeers(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for flag, list := range map[string]string{"--join": "PEER1,PEER2", "--initial-cluster": "m1=PEER1,m2=PEER2"} {
 		t.Run(flag, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			sh, peer1, peer2 := paste.NewShell(t, harness.Muster), "http://"+harness.FreePort(t),
 				"http://"+harness.FreePort(t)
 			peers := flag + " " + strings.NewReplacer("PEER1", peer1, "PEER2", peer2).Replace(list)
@@ -120,7 +121,7 @@ func TestAMemberStartsEmptyBesideItsStoppedPeers(t *testing.T) {
 }
 
 func TestANewClusterCompactsExceptUnderTheNameEtcd(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for program, want := range map[string]string{
 		"muster server": "compacted automatically",
 		"./etcd":        "compaction is disabled",

@@ -8,9 +8,11 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestServerUsageErrorsSuggestRemedy(t *testing.T) {
+	slot.Parallel(t)
 	tests := []struct {
 		name  string
 		args  []string
@@ -62,6 +64,7 @@ func TestServerUsageErrorsSuggestRemedy(t *testing.T) {
 }
 
 func TestOtherCommandsReportUsageErrors(t *testing.T) {
+	slot.Parallel(t)
 	for _, test := range []struct {
 		name  string
 		args  []string
@@ -105,6 +108,7 @@ func TestOtherCommandsReportUsageErrors(t *testing.T) {
 }
 
 func TestPortInUseStopsMemberBeforeAnyWrite(t *testing.T) {
+	slot.Parallel(t)
 	for _, flag := range []string{"--listen-client-urls", "--listen-peer-urls", "--dns-listen"} {
 		t.Run(flag, func(t *testing.T) {
 			m := harness.NewMember(t, "m1")
@@ -125,6 +129,7 @@ func TestPortInUseStopsMemberBeforeAnyWrite(t *testing.T) {
 }
 
 func TestForeignDataDirectoryIsNotModified(t *testing.T) {
+	slot.Parallel(t)
 	t.Run("of another cluster", func(t *testing.T) {
 		m := harness.NewMember(t, "m1")
 		m.Start(t)

@@ -7,10 +7,11 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestValidateFindsWhatWouldStopAStartAndChangesNothing(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for _, c := range []struct{ command, settings, want string }{
 		{"agent", "services: [{name: web, checks: [{ttl: 1s}]}]\nservices-dir: DIR/good\nhttp-listen: 127.0.0.1:1", ""},
 		{"agent", "log-levl: info", "log-levl"},

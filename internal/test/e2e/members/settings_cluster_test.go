@@ -7,9 +7,11 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestALeaderWithoutAFlagLeavesTheClustersSettingsAsTheyAre(t *testing.T) {
+	slot.Parallel(t)
 	const quota, ops = 200_000, 150
 	c := harness.NewCluster(t, 2, "--unsafe-no-fsync")
 	told, untold := c.Members[0], c.Members[1]

@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/paste"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // refuses runs a command that must fail with a text in its error.
@@ -18,7 +19,7 @@ func refuses(t *testing.T, sh *paste.Shell, command, want string) {
 }
 
 func TestAMemberWithAMistypedDataDirFindsItsDataAfterTheRemedy(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	sh, addr := paste.NewShell(t, harness.Muster), harness.FreePort(t)
 	server := "muster server --config-file m.yaml --dns-listen= --listen-client-urls http://" + addr +
 		" --listen-peer-urls http://" + harness.FreePort(t)
@@ -48,7 +49,7 @@ func TestAMemberWithAMistypedDataDirFindsItsDataAfterTheRemedy(t *testing.T) {
 }
 
 func TestEveryProgramRefusesMistypedSettings(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	sh, addr := paste.NewShell(t, harness.Muster), harness.StartCluster(t, 1).Members[0].Client
 	const run = " timeout 20 muster "
 	apply := func(roles string) string {
@@ -100,7 +101,7 @@ func TestEveryProgramRefusesMistypedSettings(t *testing.T) {
 }
 
 func TestArgumentsAreNotDroppedOrReinterpreted(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	sh, addr := paste.NewShell(t, harness.Muster), harness.StartCluster(t, 1).Members[0].Client
 	run := "ETCDCTL_ENDPOINTS=" + addr + " timeout 20 "
 	for command, want := range map[string]string{

@@ -13,6 +13,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // A unitHost runs the shipped units with their files under a directory.
@@ -96,7 +97,7 @@ func (h unitHost) writeCloudInitFiles(t *testing.T, token, port string) {
 }
 
 func TestSystemdUnitsEnrollWithTheSampleSettings(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m1, m2, h1, h2, eu1 := newUnitHost(t), newUnitHost(t), newUnitHost(t), newUnitHost(t), newUnitHost(t)
 	us, eu := harness.FreePort(t), harness.FreePort(t)
 	m1.startMember(t, "m1", us, "MUSTER_INIT=10.0.0.1", "MUSTER_INIT="+us)
@@ -131,7 +132,7 @@ func TestSystemdUnitsEnrollWithTheSampleSettings(t *testing.T) {
 }
 
 func TestSystemdUnitBacksUpWithTheSampleSettings(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	h, addr, key := newUnitHost(t), harness.FreePort(t),
 		harness.Must[*age.X25519Identity](t)(age.GenerateX25519Identity())
 	h.startMember(t, "m1", addr, "MUSTER_INIT=10.0.0.1", "MUSTER_INIT="+addr)

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 const unitDir = "../../../../deploy/systemd"
@@ -135,6 +136,7 @@ func (s supervised) stop(t *testing.T) {
 }
 
 func TestSystemdUnitsNotifyReadyWatchdogAndStopping(t *testing.T) {
+	slot.Parallel(t)
 	client, peer, dns, apart := harness.FreePort(t), harness.FreePort(t), harness.FreePort(t), harness.FreePort(t)
 	s := startUnit(t, harness.ReadFile(t, unitDir+"/muster.service"), "MUSTER_DNS_LISTEN="+dns+
 		"\nMUSTER_LISTEN_CLIENT_URLS=http://"+client+"\nMUSTER_LISTEN_PEER_URLS=http://"+peer,
@@ -179,6 +181,7 @@ func sidecarGuideUnit(t *testing.T) string {
 // The test runs the sidecar guide's unit for a program that notifies, with `muster dns` as that
 // program. The readiness notification therefore comes from a child of the unit's main process.
 func TestCommandUnderRegistrarNotifiesSystemd(t *testing.T) {
+	slot.Parallel(t)
 	client, dns := harness.FreePort(t), harness.FreePort(t)
 	member := startUnit(t, harness.ReadFile(t, unitDir+"/muster.service"), "MUSTER_DNS_LISTEN="+harness.FreePort(t)+
 		"\nMUSTER_LISTEN_CLIENT_URLS=http://"+client+"\nMUSTER_LISTEN_PEER_URLS=http://"+harness.FreePort(t),
@@ -195,6 +198,7 @@ func TestCommandUnderRegistrarNotifiesSystemd(t *testing.T) {
 }
 
 func TestSystemdUnitsAndSettingsAreValid(t *testing.T) {
+	slot.Parallel(t)
 	for command, files := range map[string][]string{"server": {"server.env", "muster.service"}, "link": {"link.env"}, "backup run": {"backup.env"}} {
 		help := harness.RunProgram(t, nil, "", harness.Muster, strings.Fields(command+" --help")...).Stdout
 		for _, file := range files {
@@ -226,6 +230,7 @@ func TestSystemdUnitsAndSettingsAreValid(t *testing.T) {
 }
 
 func TestTheMembersUnitWaitsForTheDiskOfItsDataDirectory(t *testing.T) {
+	slot.Parallel(t)
 	unit := harness.ReadFile(t, unitDir+"/muster.service")
 	dir := regexp.MustCompile(`\nEnvironment=MUSTER_DATA_DIR=(.*)`).FindStringSubmatch(unit)[1]
 	harness.WantText(t, unit, "\nRequiresMountsFor="+dir+"\n")
@@ -257,6 +262,7 @@ func verifyUnit(t *testing.T, analyze, name, text string) {
 // The unit and settings are those that distributions and tutorials use for etcd. Only addresses and
 // directories are changed.
 func TestEtcdsOwnSystemdUnitAndSettingsStartMuster(t *testing.T) {
+	slot.Parallel(t)
 	dir := t.TempDir()
 	if err := os.Symlink(harness.Muster, filepath.Join(dir, "etcd")); err != nil {
 		t.Fatal(err)

@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // awaitText returns the unit's notifications up to the first that contains text.
@@ -26,7 +27,7 @@ func (s supervised) awaitText(t *testing.T, text string) (all string) {
 }
 
 func TestOnlyAPermanentFaultAfterTheBootFailsTheUnit(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	busy, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -67,7 +68,7 @@ func TestOnlyAPermanentFaultAfterTheBootFailsTheUnit(t *testing.T) {
 }
 
 func TestAMemberWithoutAQuorumIsReadyOnlyDuringTheBoot(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	start := func(state string) supervised {
 		peer := "http://" + harness.FreePort(t)
 		return startUnit(t, harness.ReadFile(t, unitDir+"/muster.service"),
@@ -88,7 +89,7 @@ func TestAMemberWithoutAQuorumIsReadyOnlyDuringTheBoot(t *testing.T) {
 }
 
 func TestTheDNSPortsOwnerDoesNotDependOnTheStartOrder(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithNetwork(t, "", func(p *cluster.Production) {
 		m := p.AddHost("m1", "10.0.0.1")
 		m.Configure("MUSTER_INIT=10.0.0.1")
@@ -140,7 +141,7 @@ func TestTheDNSPortsOwnerDoesNotDependOnTheStartOrder(t *testing.T) {
 }
 
 func TestAnotherProgramKeepsTheDNSPortUntilItIsClaimed(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Programs(t, "python3")
 	cluster.WithNetwork(t, "", func(p *cluster.Production) {
 		m := p.AddHost("m1", "10.0.0.1")

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // collector is a fake OpenTelemetry trace collector.
@@ -54,6 +55,7 @@ func (c *collector) all() string {
 }
 
 func TestACallIsSeenInItsCallersTrace(t *testing.T) {
+	slot.Parallel(t)
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -122,7 +122,6 @@ func TestAFloodOfWritesLeavesRoomForAnotherAddressAndForHealthChanges(t *testing
 }
 
 func TestManyWrongPasswordsNeverLookLikeAnOutage(t *testing.T) {
-	t.Parallel()
 	m := startSmallMember(t)
 	prepareUsers(t, m.Client, heavyLoad{})
 	cl := harness.Connect(t, m.Client)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // stalledClientsEnv names the environment variable that sets the number of clients. If it is set,
@@ -97,7 +98,7 @@ func TestStalledClientsLeaveMemoryBoundedAndOthersServed(t *testing.T) {
 	for _, suite := range stalledSuites {
 		t.Run(suite.name, func(t *testing.T) {
 			if all {
-				t.Parallel() // each suite mostly waits
+				slot.Parallel(t) // each suite mostly waits
 			}
 			target := suite.start(t)
 			for _, route := range target.routes {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // TestSessionLocksUnderFaults checks the guarantees in docs/reference/consul-sessions.md while
@@ -31,6 +32,7 @@ func TestSessionLocksUnderFaults(t *testing.T) {
 	if *recipesFor == 0 {
 		t.Skip("sessions last at least 20 s: run make recipes-chaos")
 	}
+	slot.Parallel(t)
 	seed := *recipesSeed
 	if seed == 0 {
 		seed = rand.Uint64()

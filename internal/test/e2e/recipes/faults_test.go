@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 var (
@@ -39,6 +40,7 @@ const recipeTTL = 2 * time.Second
 // Clients use handles, callback APIs or HTTP, directly and through an agent. The long run adds
 // clients of the last release.
 func TestRecipesUnderFaults(t *testing.T) {
+	slot.Parallel(t)
 	seed := *recipesSeed
 	if seed == 0 {
 		seed = rand.Uint64()

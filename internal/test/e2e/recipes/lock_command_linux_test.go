@@ -8,11 +8,13 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // When the lock holder dies, the kernel kills only the holder's command. The command's children
 // must be terminated as well.
 func TestKillingLockHolderEndsCommandsChildren(t *testing.T) {
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 1)
 	p := harness.Start(t, program.NewOutput(), t.TempDir(), nil, harness.Muster, "ctl",
 		"--endpoints="+strings.Join(c.Endpoints(), ","),

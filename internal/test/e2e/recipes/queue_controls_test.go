@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -99,7 +100,7 @@ func TestQueueControlsUnderFaults(t *testing.T) {
 	if *recipesFor == 0 {
 		t.Skip("run by make recipes-chaos")
 	}
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 3)
 	admin := harness.Connect(t, c.Endpoints()...)
 	s := &steeredQueue{

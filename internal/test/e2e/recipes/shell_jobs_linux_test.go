@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -22,6 +23,7 @@ func TestShellJobsUnderFaults(t *testing.T) {
 	if *recipesFor == 0 {
 		t.Skip("takes more than a minute: run make recipes-chaos")
 	}
+	slot.Parallel(t)
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		seed := cmp.Or(*recipesSeed, rand.Uint64())
 		t.Logf("-recipes-seed=%d", seed)

@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
 )
@@ -106,7 +107,7 @@ func awaitActive(t *testing.T, replicas []*consumerReplica) *consumerReplica {
 // TestConsumersUnderFaults kills, freezes and cuts off the active one of three replicas that call
 // Consume, each time until another has taken over.
 func TestConsumersUnderFaults(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 3)
 	admin := harness.Connect(t, c.Endpoints()...)
 	var replicas []*consumerReplica
@@ -281,6 +282,7 @@ func TestReleasedSubscribersReadNewCursors(t *testing.T) {
 	if *recipesFor == 0 {
 		t.Skip("run by make recipes-chaos")
 	}
+	slot.Parallel(t)
 	old := prereq.LastReleaseBinary(t)
 	endpoint := harness.StartCluster(t, 1).Endpoints()[0]
 	client := harness.Must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{endpoint}}))

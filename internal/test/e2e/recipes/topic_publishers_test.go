@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness/testdata/publisher/pubload"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
 )
@@ -123,7 +124,7 @@ func (s *publishSite) restore() {
 // With -recipes, a publisher of the last release takes part. The first third of the time then passes
 // under a held level, with members of both releases.
 func TestPublishersUnderFaults(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	var hold []string
 	var old, released string
 	if *recipesFor > 0 {
@@ -165,6 +166,7 @@ func TestReleasedPublishersOnABusyTopic(t *testing.T) {
 	if *recipesFor == 0 {
 		t.Skip("run by make recipes-chaos")
 	}
+	slot.Parallel(t)
 	const period = 3 * time.Second
 	released := harness.BuildAgainstRelease(t, "publisher")
 	c := harness.StartCluster(t, 3)
@@ -200,7 +202,7 @@ func TestReleasedPublishersOnABusyTopic(t *testing.T) {
 }
 
 func TestPublishersBehindAnAgentHaveTheirOwnPermissionsAndQuota(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, h := harness.StartShop(t)
 	c.Run(t, "user add ann:secret", "user grant-role ann shop", "role grant-permission shop readwrite shop/ --prefix",
 		"user add bob:secret", "user grant-role bob conf")

@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/internal/testutil/s3test"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // launchRunner starts `muster backup run` with a short interval.
@@ -56,7 +57,7 @@ func awaitArchived(t *testing.T, store blob.Store, revision int64) {
 }
 
 func TestRunnerLeavesAFrozenMember(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, dir := harness.StartCluster(t, 3, "--unsafe-no-fsync"), t.TempDir()
 	store := harness.Must[blob.Store](t)(blob.Open(dir, blob.Options{}))
 	runner := launchRunner(t, nil, "--to", dir, "--unencrypted", "--endpoints", strings.Join(c.Endpoints(), ","))
@@ -72,7 +73,7 @@ func TestRunnerLeavesAFrozenMember(t *testing.T) {
 }
 
 func TestEnrolledRunnerReportsItsStateFromS3(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, s3 := harness.StartManaged(t, 1, "--unsafe-no-fsync"), s3test.Start(t)
 	bucket, metrics, keyFile := s3.Bucket(t), harness.FreePort(t), filepath.Join(t.TempDir(), "key")
 	key := harness.Must[*age.X25519Identity](t)(age.GenerateX25519Identity())

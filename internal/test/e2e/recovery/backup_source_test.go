@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // nextEntries returns the entries of the next batch that has any.
@@ -30,7 +31,7 @@ func nextEntries(t *testing.T, s *source.Stream) []archive.Entry {
 }
 
 func TestLearnerServesBackupsWithoutAQuorum(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	voter, learner := harness.NewMember(t, "voter", "--unsafe-no-fsync"),
 		harness.NewMember(t, "learner", "--unsafe-no-fsync")
 	voter.Args = append(voter.Args, cluster.InitialCluster(voter.Member))

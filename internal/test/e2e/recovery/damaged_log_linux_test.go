@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/process/systemd"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // digestsOfLog returns the digests of the files in a member's log directory.
@@ -50,7 +51,7 @@ func runAdvised(t *testing.T, message, pattern string) {
 }
 
 func TestALogThatWasCutShortStopsEveryStartUntilItIsRescued(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := killedWithLog(t)
 	m.Start(t)
 	last := harness.Put(t, harness.Connect(t, m.Client), "last", "lost-with-the-cut").Header.Revision
@@ -74,14 +75,14 @@ func TestALogThatWasCutShortStopsEveryStartUntilItIsRescued(t *testing.T) {
 }
 
 func TestTheUnitFailsOnEveryKindOfDamage(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for want, damage := range map[string]string{
 		"the log is missing":     "rm -r log",
 		"no readable checkpoint": "rm checkpoints/*",
 		"start counter":          "truncate -s 3 starts",
 	} {
 		t.Run(want, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			m := killedWithLog(t)
 			r := harness.RunProgram(t, []string{"DIR=" + m.Dir}, "", "/bin/sh", "-c", `cd "$DIR" && `+damage)
 			if r.Code != 0 {
@@ -95,7 +96,7 @@ func TestTheUnitFailsOnEveryKindOfDamage(t *testing.T) {
 }
 
 func TestACopyOfADataDirectoryCannotWriteToTheOriginalsLog(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	home := t.TempDir()
 	m := harness.NewMember(t, "m1", "--wal-dir="+filepath.Join(home, "wal"))
 	original, drill, moved := filepath.Join(home, "data"), filepath.Join(home, "drill"), filepath.Join(home, "moved")

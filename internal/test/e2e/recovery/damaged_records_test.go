@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // segments returns a stopped member's log files, oldest first.
@@ -89,6 +90,7 @@ func requireValues(t *testing.T, m *harness.Member, n int) {
 }
 
 func TestCorruptLogRecordIsReportedWithFileAndOffset(t *testing.T) {
+	slot.Parallel(t)
 	m := killedWithLog(t)
 	file := segments(t, m)[0]
 	at := patchFile(t, file, "value-20", func(b []byte) { b[0] ^= 1 })
@@ -109,7 +111,7 @@ func TestCorruptLogRecordIsReportedWithFileAndOffset(t *testing.T) {
 }
 
 func TestATornTailIsRepaired(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for name, tear := range map[string]func([]byte){
 		"zeros":   func(b []byte) { clear(b[:4096]) },
 		"garbage": func(b []byte) { copy(b, strings.Repeat("garbage!", 512)) },

@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func memberID(t *testing.T, c *harness.Cluster, m *harness.Member) string {
@@ -54,6 +55,7 @@ func requireRemedy(t *testing.T, m *harness.Member) {
 }
 
 func TestDivergedMemberStopsAndPrintsRemedy(t *testing.T) {
+	slot.Parallel(t)
 	// Disable the strict check, which would delay replacing a member until the members had been
 	// connected for five seconds.
 	c := harness.StartCluster(t, 3, "--strict-reconfig-check=false")
@@ -105,7 +107,7 @@ func TestDivergedMemberStopsAndPrintsRemedy(t *testing.T) {
 }
 
 func TestHashTieSuspendsServiceUntilDivergedLeaderStops(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 3)
 	harness.Put(t, harness.Connect(t, c.Endpoints()...), harness.DisputedKey, harness.TrueValue)
 	c.CatchUp(t)
@@ -162,7 +164,7 @@ func TestHashTieSuspendsServiceUntilDivergedLeaderStops(t *testing.T) {
 }
 
 func TestRemovingDivergedMemberOfTwoResumesService(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 2, "--strict-reconfig-check=false")
 	harness.Put(t, harness.Connect(t, c.Endpoints()...), harness.DisputedKey, harness.TrueValue)
 	c.CatchUp(t)

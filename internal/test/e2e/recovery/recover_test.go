@@ -9,16 +9,17 @@ import (
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/internal/files/vfs"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // Two of three members are lost under load. The survivor was the leader, so its log has every
 // acknowledged write. Recovery must keep them all, even though no disk has marked the last ones as
 // committed yet.
 func TestSurvivorRecoversClusterWithAllAcknowledgedWrites(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for name, byFlag := range map[string]bool{"by command": false, "by --force-new-cluster": true} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			c := harness.StartCluster(t, 3)
 			cl := harness.Connect(t, c.Endpoints()...)
 			leader := c.Leader(t, cl)
@@ -90,7 +91,7 @@ func TestSurvivorRecoversClusterWithAllAcknowledgedWrites(t *testing.T) {
 
 // --recover-cluster marks the data like this, and pods that are still stopping must not block it.
 func TestReplacementStartsOnceItsOldClusterHasStopped(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 3)
 	chosen := c.Members[0]
 	harness.MustCtl(t, chosen.Client, "put", "k", "v")

@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/paste"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 const recoverCommand = "muster ctl cluster recover --data-dir " + cluster.DataDir
@@ -41,7 +42,7 @@ func askForRecovery(t *testing.T, p *cluster.Production, survivor *cluster.Host)
 }
 
 func TestUsedClusterIsRecovered(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		m1 := loseQuorum(t, p)
 		advised := askForRecovery(t, p, m1)
@@ -76,12 +77,12 @@ func TestUsedClusterIsRecovered(t *testing.T) {
 }
 
 func TestRecoveryThatAnEarlierReleaseLeftUnfinishedIsFinished(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	finishRecovery(t, func(m1 *cluster.Host, _ string) { m1.Configure("MUSTER_FORCE_NEW_CLUSTER=true") })
 }
 
 func TestAnUnfinishedRecoveryIsFinishedAsAdvised(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	finishRecovery(t, func(m1 *cluster.Host, advised string) { m1.Run(advised) })
 }
 
@@ -106,7 +107,7 @@ func finishRecovery(t *testing.T, finish func(m1 *cluster.Host, advised string))
 }
 
 func TestRecoveryByRootKeepsTheOwner(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Root(t) // to give files to another user
 	c := harness.StartCluster(t, 2)
 	for _, m := range c.Members {

@@ -6,10 +6,11 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestARestoredClusterTakesOverTheStableAddressOnlyWhenTold(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		const name = "muster.example.com"
 		laptop, restored := p.Host("laptop"), p.AddHost("m7", "10.0.0.7")

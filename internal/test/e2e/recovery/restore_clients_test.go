@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
@@ -16,7 +17,7 @@ import (
 // The cluster is restored from a backup, at the same address, while an SDK client keeps running.
 // The backup was taken while the client held a lock, so it contains the lock's key and lease.
 func TestClientSurvivesRestoreAndLosesLock(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	old := harness.NewMember(t, "m1", "--unsafe-no-fsync")
 	old.Start(t)
 	c, err := sdk.Open(t.Context(), sdk.Config{Endpoints: []string{old.Client}})

@@ -8,9 +8,11 @@ import (
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestADirectoryRestoredWithTheServersFlagsStartsWithThem(t *testing.T) {
+	slot.Parallel(t)
 	old := harness.NewMember(t, "old", "--unsafe-no-fsync")
 	old.Start(t)
 	ctl := func(t *testing.T, args ...string) {

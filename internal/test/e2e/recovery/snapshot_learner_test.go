@@ -6,10 +6,11 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestLearnersSnapshotNeedsItsClustersQuorum(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	voter := harness.NewMember(t, "voter", "--unsafe-no-fsync")
 	voter.Args = append(voter.Args, cluster.InitialCluster(voter.Member))
 	voter.Start(t)

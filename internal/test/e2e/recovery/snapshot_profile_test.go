@@ -7,10 +7,11 @@ import (
 
 	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestSnapshotSaveChoosesOneOfAProfilesMembers(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 2)
 	harness.Eventually(t, "the admin profile to list both members", func() bool {
 		return len(harness.Must[*profile.Profile](t)(profile.Open(c.Profile("default"))).Endpoints()) == 2

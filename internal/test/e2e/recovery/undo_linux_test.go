@@ -6,13 +6,14 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestUndoFromTheArchiveRestoresMaintenanceAfterAllKeysAreDeleted(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts real members")
 	}
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		laptop, h1 := p.Host("laptop"), p.Host("h1")
 		h1.Await("muster agent maintenance on --for 2h") // this lease belongs to the agent

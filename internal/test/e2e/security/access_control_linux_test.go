@@ -9,12 +9,13 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // This test follows docs/operate/tls.md and docs/guides/network.md in order, on four hosts and an
 // operator's machine. Each has its own network namespace and directory.
 func TestNetworkGuidesProduceSecuredCluster(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Namespaces(t)
 	prereq.Programs(t, "curl", "dig")
 	dir := t.TempDir()

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -28,7 +29,7 @@ func (s adminShell) apply(sections, flags string, texts ...string) {
 }
 
 func TestASettingsFileReportsAndRepairsManualChanges(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		s := adminShell{t, p.Host("laptop")}
 		s.ctl("role set shop --for app", "exit 0")
@@ -77,7 +78,7 @@ func TestASettingsFileReportsAndRepairsManualChanges(t *testing.T) {
 }
 
 func TestTokensGiveNoAccessThatASettingsFileHides(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		s := adminShell{t, p.Host("laptop")}
 		s.ctl("role set shop --for app", "exit 0")
@@ -100,7 +101,7 @@ func TestTokensGiveNoAccessThatASettingsFileHides(t *testing.T) {
 }
 
 func TestAClientLosesNoRequestWhileItsRightsMove(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		s := adminShell{t, p.Host("laptop")}
 		s.ctl("user add app:secret", "exit 0")
@@ -152,7 +153,7 @@ holders: {client:anne: root, app: [%[1]s, %[2]s]}`, to, other), "--prune --yes",
 }
 
 func TestTheAnsibleTaskChangesTheClusterOnlyOnce(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Programs(t, "ansible-playbook")
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		s := adminShell{t, p.Host("laptop")}
@@ -182,7 +183,7 @@ func TestTheAnsibleTaskChangesTheClusterOnlyOnce(t *testing.T) {
 }
 
 func TestTheSettingsOfAClusterFromEtcdMatchIt(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := harness.NewMember(t, "m1")
 	run := func(input string, args ...string) string {
 		t.Helper()
@@ -209,7 +210,7 @@ func TestTheSettingsOfAClusterFromEtcdMatchIt(t *testing.T) {
 
 // A proxy drops the trailer with which a member says that it has listed all quotas.
 func TestSettingsHaveAllQuotasOrFailThroughAProxy(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := harness.StartCluster(t, 1).Members[0]
 	harness.MustCtl(t, m.Client, "quota", "set", "/app/", "--keys=10")
 	proxy := harness.StartGRPCProxy(t, "--endpoints", m.Client)
@@ -232,7 +233,7 @@ func TestSettingsHaveAllQuotasOrFailThroughAProxy(t *testing.T) {
 }
 
 func TestApplyKnowsItsCallerThroughAProxy(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	m := harness.StartCluster(t, 1).Members[0]
 	proxy := harness.StartGRPCProxy(t, "--endpoints", m.Client)
 	harness.MustCtl(t, proxy, "settings")

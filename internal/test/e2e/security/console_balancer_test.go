@@ -16,10 +16,11 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestConsoleLoginWorksOnceAndLastsAtAnyMember(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	const ttl = 6 * time.Second
 	c := harness.StartManaged(t, 2, fmt.Sprint("--auth-token-ttl=", ttl.Seconds()))
 	browser := &tls.Config{RootCAs: harness.ProfileTLS(t, c.Profile("default")).RootCAs}
@@ -68,7 +69,7 @@ http {
 
 func TestStreamsPassThroughADefaultNginx(t *testing.T) {
 	prereq.Programs(t, "nginx")
-	t.Parallel()
+	slot.Parallel(t)
 	m := harness.NewCluster(t, 1, "--unsafe-no-fsync", "--enable-v2").Members[0]
 	m.Start(t)
 	dir := t.TempDir()

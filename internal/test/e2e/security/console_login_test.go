@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // openLoginURL spends the code in the output of `ctl console`. It returns a function that calls
@@ -29,7 +30,7 @@ func openLoginURL(t *testing.T, security *tls.Config, output string) (whoami fun
 }
 
 func TestConsoleLoginIsOnlyForClientsAndNeedsNoQuorum(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 2)
 	first := c.Members[0].URL(c.Members[0].Client)
 	browser := &tls.Config{RootCAs: harness.ProfileTLS(t, c.Profile("default")).RootCAs}
@@ -58,7 +59,7 @@ func TestConsoleLoginIsOnlyForClientsAndNeedsNoQuorum(t *testing.T) {
 }
 
 func TestConsoleLoginOfAUserWithACertificate(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	d := harness.IssueCertificates(t, "m1")
 	d.Run(t, "issue", "client", "root")
 	c := harness.NewCluster(t, 1, "--unsafe-no-fsync")
@@ -102,7 +103,7 @@ func TestConsoleLoginOfAUserWithACertificate(t *testing.T) {
 }
 
 func TestConsoleLoginEndsWithTheCertificateThatObtainedIt(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	d := harness.IssueCertificates(t, "m1", "m2")
 	d.Run(t, "issue", "client", "root")
 	d.Run(t, "issue", "client", "leaver")

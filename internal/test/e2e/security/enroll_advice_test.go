@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/paste"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // backUp saves a cluster of one member, and returns a function that restores it to that state.
@@ -28,7 +29,7 @@ func backUp(t *testing.T, c *harness.ManagedCluster) (restore func()) {
 }
 
 func TestEnrollingAgainAsToldAfterARestoreKeepsTheRights(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	sh := c.AdminShell(t)
 	c.Run(t, "role add conf --for viewer --prefix conf/", "host-group add shop --services web", "put conf/colour blue")
@@ -83,10 +84,10 @@ func TestEnrollingAgainAsToldAfterARestoreKeepsTheRights(t *testing.T) {
 }
 
 func TestALinkEnrollsAgainAsToldAfterARestore(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for _, side := range []string{"source", "local"} {
 		t.Run(side, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			us, eu := harness.StartManaged(t, 1), harness.StartManaged(t, 1)
 			us.Run(t, "dc name us")
 			restored := map[string]*harness.ManagedCluster{"source": eu, "local": us}[side]
@@ -123,7 +124,7 @@ func TestALinkEnrollsAgainAsToldAfterARestore(t *testing.T) {
 }
 
 func TestARefusedDrainNamesARoleThatMayDrain(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Programs(t, "curl")
 	c := harness.StartManaged(t, 1)
 	sh := c.AdminShell(t)

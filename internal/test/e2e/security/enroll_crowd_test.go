@@ -27,13 +27,14 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/internal/testutil/speed"
 )
 
 var enrollHosts = flag.Int("enroll-hosts", 0, "how many hosts enroll; 0: 50 hosts, without the speed goal")
 
 func TestManyHostsEnrollWhileNoOtherRequestFails(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	hosts := cmp.Or(*enrollHosts, 50)
 	c := startWithDefaultTimeouts(t)
 	spec := harness.Must[[]byte](t)(json.Marshal(crowdSpec{
@@ -63,7 +64,7 @@ func TestManyHostsEnrollWhileNoOtherRequestFails(t *testing.T) {
 const replacedPeer = "replacing the connection to peer"
 
 func TestReplacingTheCAsFailsNoRequest(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := startWithDefaultTimeouts(t)
 	stop := startBystanders(harness.Within(t, 5*time.Minute), t, c)
 	c.Ctl(t, "pki", "rotate", "--skip-lagging", "--grace=0s")

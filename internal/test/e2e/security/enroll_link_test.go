@@ -8,10 +8,11 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestALinkNeedsOnlyTwoTokens(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	us, eu := harness.StartManaged(t, 1), harness.StartManaged(t, 1)
 	r := us.TryCtl(t, "token", "create", "--for=link", "--dc=eu", "--writer")
 	if r.Code == 0 || !strings.Contains(r.Stderr, "--own-dc") {

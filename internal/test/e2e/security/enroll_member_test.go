@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/paste"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func requireMissing(t *testing.T, path string) {
@@ -52,7 +53,7 @@ func serves(conn net.Conn) bool {
 }
 
 func TestInitServesCertificateAndPasswordUsers(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	m, admin := c.Members[0], c.Profile("default")
 	ca, cert, key := filepath.Join(admin, "ca.crt"), filepath.Join(admin, "client.crt"), filepath.Join(admin, "client.key")
@@ -105,7 +106,7 @@ func TestInitServesCertificateAndPasswordUsers(t *testing.T) {
 }
 
 func TestManagedClusterReturnsAfter400Days(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 3)
 	c.Ctl(t, "put", "k", "v")
 	for _, m := range c.Members {
@@ -133,7 +134,7 @@ func TestManagedClusterReturnsAfter400Days(t *testing.T) {
 }
 
 func TestFounderThatLostItsDiskReturnsWithAToken(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 3)
 	m := c.Members[0]
 	c.Ctl(t, "put", "k", "v")
@@ -186,7 +187,7 @@ func TestFounderThatLostItsDiskReturnsWithAToken(t *testing.T) {
 }
 
 func TestRetiringACAClosesOnlyItsManualCertificates(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 2)
 	m := c.Members[0]
 	config := harness.ProfileTLS(t, c.Profile("default"))
@@ -214,7 +215,7 @@ func TestRetiringACAClosesOnlyItsManualCertificates(t *testing.T) {
 }
 
 func TestRestoredMembersStartWithTheirUsualCommands(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, dir := harness.StartManaged(t, 3), t.TempDir()
 	snapshot, token := filepath.Join(dir, "snapshot"), c.TokenFile(t, "--for=member")
 	c.Ctl(t, "put", "k", "v")
@@ -252,7 +253,7 @@ func TestRestoredMembersStartWithTheirUsualCommands(t *testing.T) {
 }
 
 func TestSingleMemberMovesAndMovesBack(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	m, other := c.Members[0], harness.NewMember(t, "m0")
 	other.Scheme = "https"
@@ -271,7 +272,7 @@ func TestSingleMemberMovesAndMovesBack(t *testing.T) {
 }
 
 func TestOutdatedKeyringWithoutDataYieldsToAToken(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	m, old := c.NewMember(t), harness.Must[*keyring.Keyring](t)(keyring.Open(keyring.Dir(c.Members[0].Dir)))
 	harness.Must[*keyring.Keyring](t)(keyring.Install(keyring.Dir(m.Dir), old.Export()))
@@ -289,7 +290,7 @@ func TestOutdatedKeyringWithoutDataYieldsToAToken(t *testing.T) {
 }
 
 func TestSnapshotIsRestoredBesideAKeyring(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	m, snapshot := c.Members[0], filepath.Join(t.TempDir(), "snapshot")
 	c.Ctl(t, "put", "k", "v")

@@ -1,20 +1,27 @@
 package security
 
 import (
+	"context"
+	"fmt"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/musterhq/muster/internal/identity/certclock"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
 func TestBadTokensAreExplainedAndLeaveNothing(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, plain := harness.StartManaged(t, 1), harness.StartCluster(t, 1)
 	create := func(args ...string) string {
 		return c.Token(t, append([]string{"--for=client", "--role=root"}, args...)...)
@@ -69,7 +76,7 @@ func TestBadTokensAreExplainedAndLeaveNothing(t *testing.T) {
 }
 
 func TestFlagsAndVariablesTakePrecedenceOverAProfile(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, plain := harness.StartManaged(t, 1), harness.StartCluster(t, 1)
 	admin, ours, theirs := harness.Laptop{Home: c.Home}, c.Members[0].Client, plain.Members[0].Client
 	c.Ctl(t, "put", "k", "managed")
@@ -118,7 +125,7 @@ func TestFlagsAndVariablesTakePrecedenceOverAProfile(t *testing.T) {
 }
 
 func TestOneCommandWakesAProfile(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, l := harness.StartManaged(t, 1), harness.NewLaptop(t)
 	c.Ctl(t, "put", "k", "v")
 	l.WithToken(c.Token(t, "--for=client", "--name=sleeper", "--role=root")).Expect(t, 0, "Enrolled", "enroll")
@@ -162,22 +169,45 @@ func TestOneCommandWakesAProfile(t *testing.T) {
 }
 
 func TestAnSDKClientFollowsARotation(t *testing.T) {
+	slot.Parallel(t)
 	c, l := harness.StartManaged(t, 1), harness.NewLaptop(t)
 	l.WithToken(c.Token(t, "--for=client", "--role=root")).Expect(t, 0, "Enrolled", "enroll")
-	// No other test runs until the call of Parallel, which Setenv would forbid.
-	os.Setenv("MUSTERCTL_PROFILE", l.Profile("default")) //nolint:usetesting // see above
-	cfg, err := sdk.ConfigFromEnv()
-	os.Unsetenv("MUSTERCTL_PROFILE")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Parallel()
-	client := harness.Must[*sdk.Client](t)(sdk.Open(t.Context(), cfg))
-	defer client.Close()
+	env := append(harness.HomeEnv(t.TempDir()), profileClientEnv+"=1", "MUSTERCTL_PROFILE="+l.Profile("default"))
+	client := harness.Start(t, program.NewOutput(), "", env, harness.Must[string](t)(os.Executable()))
+	client.Await(t, harness.WaitTimeout, "opened")
+
 	c.Ctl(t, "pki", "rotate", "--timeout=90s") // waits for the client
+	client.Signal(t, syscall.SIGTERM)
+	client.Await(t, harness.WaitTimeout, "wrote under the new CA")
+}
+
+// profileClientEnv makes the test binary call runProfileClient. The SDK finds a profile only in the
+// environment, which parallel tests must not change.
+const profileClientEnv = "MUSTER_E2E_PROFILE_CLIENT"
+
+// runProfileClient keeps a client open until SIGTERM, and then writes over a new connection.
+func runProfileClient() error {
+	ctx := context.Background()
+	rotated, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
+	defer stop()
+
+	cfg, err := sdk.ConfigFromEnv()
+	if err != nil {
+		return err
+	}
+	client, err := sdk.Open(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	fmt.Println("opened")
+
+	<-rotated.Done()
 	client.RenewTLS()
-	harness.Eventually(t, "the client connects under the new CA", func() bool {
-		_, err := client.Put(t.Context(), "k", []byte("v"))
-		return err == nil
-	})
+	for ; ; time.Sleep(5 * time.Millisecond) {
+		if _, err := client.Put(ctx, "k", []byte("v")); err == nil {
+			fmt.Println("wrote under the new CA")
+			return nil
+		}
+	}
 }

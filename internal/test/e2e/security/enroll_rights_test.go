@@ -5,10 +5,11 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestANamedTokenChangesTheRightsOfAHost(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	c.Ctl(t, "role", "add", "app")
 	// The lease outlasts the test, so only a deregistration can remove db.
@@ -68,7 +69,7 @@ func TestANamedTokenChangesTheRightsOfAHost(t *testing.T) {
 }
 
 func TestANamedTokenChangesTheRolesOfAClient(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	c.Ctl(t, "role", "add", "app")
 	token := func(args ...string) string { return c.TokenFile(t, append(args, "--for=client", "--name=ann")...) }

@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // An exposureSite runs programs in a network namespace, where 192.0.2.1 is a network address. Its
@@ -47,7 +48,6 @@ const (
 )
 
 func withExposureSite(t *testing.T, test func(exposureSite)) {
-	t.Parallel()
 	cluster.WithNetwork(t, "", func(*cluster.Production) {
 		harness.RunProgram(t, nil, "", "ip", "address", "add", "192.0.2.1/32", "dev", "lo").Says(t, 0)
 		test(exposureSite{t, t.TempDir(), cluster.NewPKI(t, "m1")})
@@ -235,6 +235,7 @@ var secureProxies = []string{
 }
 
 func TestNoStartServesAnAnonymousNetworkClient(t *testing.T) {
+	slot.Parallel(t)
 	const founding = " --name m1 --data-dir $DIR/data --initial-advertise-peer-urls http://127.0.0.1:2380"
 	const other = "server --name m0 --data-dir $DIR/m0 --dns-listen= --unsafe-no-fsync " +
 		"--listen-client-urls http://127.0.0.1:3379 --listen-peer-urls http://127.0.0.1:3380"
@@ -347,6 +348,7 @@ func (s exposureSite) checkRefusedStarts(flags string, isNew bool) {
 }
 
 func TestDisablingAuthenticationEndsNetworkAccessAtOnce(t *testing.T) {
+	slot.Parallel(t)
 	withExposureSite(t, func(site exposureSite) {
 		for i, line := range append([]string{exposedMember + ",https://" + exposedPort}, secureProxies...) {
 			site.Run(fmt.Sprint(i), func(t *testing.T) {
@@ -411,6 +413,7 @@ func (s exposureSite) wantNoLockout(line string, conn *grpc.ClientConn, token st
 }
 
 func TestAllowInsecureAndTheNameEtcdServeTheNetwork(t *testing.T) {
+	slot.Parallel(t)
 	withExposureSite(t, func(s exposureSite) {
 		s.seed()
 		check := func(lines ...string) {

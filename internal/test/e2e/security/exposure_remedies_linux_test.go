@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // startPair starts two members whose peers listen on the network, and waits until both are ready.
@@ -33,6 +34,7 @@ func pairMember(n int, scheme string) string {
 }
 
 func TestARunningClusterSecuresItsPeersAsTheRefusalSays(t *testing.T) {
+	slot.Parallel(t)
 	withExposureSite(t, func(s exposureSite) {
 		stop := func(members []*harness.Process) {
 			for _, m := range members {
@@ -64,6 +66,7 @@ func TestARunningClusterSecuresItsPeersAsTheRefusalSays(t *testing.T) {
 }
 
 func TestAGatewayWithoutIPv6UsesANamesOtherAddressOrDoesNotStart(t *testing.T) {
+	slot.Parallel(t)
 	withExposureSite(t, func(s exposureSite) {
 		s.seed("ctl user add root:secret", "ctl auth enable")
 		s.serve(exposedMember + ",https://[::1]:2379,https://[::1]:3379")

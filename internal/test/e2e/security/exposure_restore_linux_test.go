@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // restoreWithKeys restores a member that had --client-cert-auth into $DIR/new.
@@ -23,6 +24,7 @@ func (s exposureSite) restoreWithKeys() {
 }
 
 func TestRestoreWithTheCAKeysStillRequiresCertificates(t *testing.T) {
+	slot.Parallel(t)
 	withExposureSite(t, func(s exposureSite) {
 		s.restoreWithKeys()
 
@@ -68,6 +70,7 @@ func (s exposureSite) join(name, address, flags string, required bool) {
 }
 
 func TestMembersThatJoinARestoredClusterRequireCertificates(t *testing.T) {
+	slot.Parallel(t)
 	withExposureSite(t, func(s exposureSite) {
 		s.restoreWithKeys()
 		s.serve("server --data-dir $DIR/new --dns-listen= --unsafe-no-fsync")
@@ -82,6 +85,7 @@ func TestMembersThatJoinARestoredClusterRequireCertificates(t *testing.T) {
 }
 
 func TestMembersInheritCertificateAuthenticationOnlyAfterAReset(t *testing.T) {
+	slot.Parallel(t)
 	withExposureSite(t, func(s exposureSite) {
 		if err := os.WriteFile(filepath.Join(s.dir, "passphrase"), []byte("open sesame\n"), 0o600); err != nil {
 			s.Fatal(err)

@@ -25,6 +25,7 @@ import (
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -41,7 +42,7 @@ type passwordFleet struct {
 }
 
 func TestHostsHashTheirPasswordsOnlyAtTheirFirstLogin(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	hosts, secret := cmp.Or(*loginHosts, 12), filepath.Join(t.TempDir(), "secret")
 	if err := os.WriteFile(secret, []byte("signing secret"), 0o600); err != nil {
 		t.Fatal(err)

@@ -1,6 +1,7 @@
 package security
 
 import (
+	"fmt"
 	"os"
 	"testing"
 
@@ -10,6 +11,13 @@ import (
 func TestMain(m *testing.M) {
 	if spec := os.Getenv(crowdEnv); spec != "" {
 		os.Exit(crowdWorker(spec)) // the hosts that enroll at once
+	}
+	if os.Getenv(profileClientEnv) != "" {
+		if err := runProfileClient(); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
 	}
 
 	harness.Main(m)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // An AdminShell runs commands on the laptop of the production fixture.
@@ -31,7 +32,7 @@ func (s adminShell) enroll(name, role string) {
 }
 
 func TestRightsAreDeclaredGrantedAndWithdrawn(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		s := adminShell{t, p.Host("laptop")}
 		const readSecret, narrow = "--profile ./carol get secrets/db", "role set support --for viewer --prefix docs/"
@@ -83,7 +84,7 @@ func TestRightsAreDeclaredGrantedAndWithdrawn(t *testing.T) {
 }
 
 func TestAFleetsTokenIsReinstatedAfterItsExpiryAndARecovery(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		s, m1 := adminShell{t, p.Host("laptop")}, p.Host("m1")
 		token := p.Ctl("token", "create", "--for=agent", "--group=fleet", "--ephemeral", "--uses=100", "--ttl=1s")
@@ -114,7 +115,7 @@ func TestAFleetsTokenIsReinstatedAfterItsExpiryAndARecovery(t *testing.T) {
 }
 
 func TestAProfileKeepsTheAddressThroughWhichItEnrolled(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithNetwork(t, "", func(p *cluster.Production) {
 		m := p.AddHost("m1", "10.0.0.1")
 		m.Configure("MUSTER_INIT=10.0.0.1", "MUSTER_LISTEN_CLIENT_URLS="+m.URL(),

@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/paste"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -50,7 +51,7 @@ func runPKI(t *testing.T, c *harness.ManagedCluster, args ...string) harness.Res
 }
 
 func TestRotationListsResumesAndSkipsAStoppedHost(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 3)
 	h := startWebHost(t, c, "h1", "--enroll-file="+c.TokenFile(t, "--for=agent"))
 	awaitNoLaggards(t, c)
@@ -94,7 +95,7 @@ func TestRotationListsResumesAndSkipsAStoppedHost(t *testing.T) {
 }
 
 func TestReplacingAMemberAdvisesEnrollmentAndRotation(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 2)
 	awaitNoLaggards(t, c)
 	m := c.NewMember(t)
@@ -120,7 +121,7 @@ func TestReplacingAMemberAdvisesEnrollmentAndRotation(t *testing.T) {
 }
 
 func TestAddingAndRemovingAMemberAdviseEnrollmentAndRotation(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	added := c.TryCtl(t, "member", "add", "m3", "--learner", "--peer-urls=https://"+harness.FreePort(t)).Says(t, 0,
 		"token create --for member --name m3")
@@ -154,7 +155,7 @@ func writeContinuously(t *testing.T, cfg sdk.Config) (progress func()) {
 }
 
 func TestARunningClusterIsAdoptedWithoutAFailedRequest(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.NewManaged(t)
 	c.Cluster = *harness.StartSecured(t, "m1", "m2", "m3")
 	root, _ := harness.RootLoginFor(c.Members[0].Client)
@@ -212,7 +213,7 @@ func TestARunningClusterIsAdoptedWithoutAFailedRequest(t *testing.T) {
 }
 
 func TestExportAndSnapshotBringBackALostCluster(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, dir := harness.StartManaged(t, 1), t.TempDir()
 	m := c.Members[0]
 	h := startWebHost(t, c, "h1", "--enroll-file="+c.TokenFile(t, "--for=agent"))
@@ -275,7 +276,7 @@ func TestExportAndSnapshotBringBackALostCluster(t *testing.T) {
 }
 
 func TestResetGivesASnapshotWithoutAnExportNewCAs(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	m, dir := c.Members[0], t.TempDir()
 	snapshot, export, keyFile := filepath.Join(dir, "backup.db"), filepath.Join(dir, "ca.age"), filepath.Join(dir, "key")

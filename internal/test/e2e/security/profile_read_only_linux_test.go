@@ -5,10 +5,11 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestCtlUsesAProfileOnAReadOnlyMount(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	secret, c := harness.NewVolume(t, "1m"), harness.StartManaged(t, 1)
 	pod := harness.NewLaptop(t).With("MUSTERCTL_PROFILE=" + secret.Dir)
 	chmod := func(mode os.FileMode) {

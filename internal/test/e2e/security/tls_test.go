@@ -21,10 +21,12 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
 func TestTLSAcceptsValidClientsAndExplainsRejections(t *testing.T) {
+	slot.Parallel(t)
 	path := harness.BuildEtcdctl(t)
 	d := harness.IssueCertificates(t, "m1")
 	d.Run(t, "issue", "client", "bob")
@@ -68,7 +70,7 @@ func TestTLSAcceptsValidClientsAndExplainsRejections(t *testing.T) {
 		{"a foreign member", "specify the CA's certificate with --cacert", "", foreign.User("anne").ClientFlags("")},
 	} {
 		t.Run(w.who, func(t *testing.T) {
-			t.Parallel() // each case retries until its timeout
+			slot.Parallel(t) // each case retries until its timeout
 			r := harness.RunProgram(t, nil, "", harness.Muster,
 				append([]string{"ctl", "--endpoints", "https://" + m.Client, "--command-timeout=2s", "get", "k"},
 					w.flags...)...)
@@ -97,6 +99,7 @@ func issueExpired(t *testing.T, d cluster.PKI, name string) {
 // All certificates and CAs of a running cluster and its agents are replaced while clients write
 // continuously.
 func TestCertificateAndCARotationFailsNoRequest(t *testing.T) {
+	slot.Parallel(t)
 	names := []string{"m1", "m2", "m3"}
 	d, next := harness.IssueCertificates(t, names...), harness.IssueCertificates(t, names...)
 	c := harness.NewCluster(t, 3)
@@ -192,6 +195,7 @@ func replace(t *testing.T, file string, parts ...[]byte) {
 }
 
 func TestExposedInsecureMemberDoesNotStart(t *testing.T) {
+	slot.Parallel(t)
 	flags := func(m *harness.Member) []string {
 		return append(m.CommandArgs(), "--listen-client-urls=http://0.0.0.0:0", "--advertise-client-urls=http://127.0.0.1:1")
 	}

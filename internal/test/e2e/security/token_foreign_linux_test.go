@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/paste"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // launchAsUnit starts a daemon that believes that systemd runs it while the host boots.
@@ -40,7 +41,7 @@ func wantFinalExit(t *testing.T, p *harness.Process, text string) string {
 }
 
 func TestADaemonWithAnotherClustersTokenStops(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	for name, d := range map[string]struct {
 		kind, user   string
 		works, waits string // in the log of a start with and without the cluster
@@ -60,7 +61,7 @@ func TestADaemonWithAnotherClustersTokenStops(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			own, other, dir := harness.StartManaged(t, 1), harness.StartManaged(t, 1), t.TempDir()
 			launch := func(token string) *harness.Process {
 				args := d.args(token)
@@ -103,7 +104,7 @@ func TestADaemonWithAnotherClustersTokenStops(t *testing.T) {
 }
 
 func TestALinkWithAnotherClustersTokenStops(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	us, eu, other, dir := harness.StartManaged(t, 1), harness.StartManaged(t, 1),
 		harness.StartManaged(t, 1), t.TempDir()
 	reader := []string{"--for=link", "--dc=us"}
@@ -135,7 +136,7 @@ func TestALinkWithAnotherClustersTokenStops(t *testing.T) {
 }
 
 func TestTokensFromBothSidesOfARotationStopNoAgent(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c, other, h := harness.StartManaged(t, 1), harness.StartManaged(t, 1),
 		harness.NewEnrolledHost(t, harness.HostWithWeb)
 	older := c.Token(t, "--for=agent")
@@ -164,7 +165,7 @@ func TestTokensFromBothSidesOfARotationStopNoAgent(t *testing.T) {
 }
 
 func TestAnArchiveBelongsToOneCluster(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	production, staging, archives := harness.StartCluster(t, 1), harness.StartCluster(t, 1),
 		[]string{t.TempDir(), t.TempDir()}
 	launch := func(c *harness.Cluster, to string) *harness.Process {

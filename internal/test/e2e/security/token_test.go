@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // ctlJSON runs `muster ctl` with -w json and decodes the output.
@@ -59,7 +60,7 @@ func (h *webHost) awaitUp(t *testing.T, c *harness.ManagedCluster) {
 }
 
 func TestTokensAndIdentitiesFromCreationToRevocation(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	type token struct {
 		Token, ID, State string

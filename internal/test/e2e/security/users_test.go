@@ -17,12 +17,14 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
 
 // One token is valid on all members, and snapshots include users. Login secrets are never written
 // to disk.
 func TestUsersAreReplicatedAndIncludedInSnapshots(t *testing.T) {
+	slot.Parallel(t)
 	const password = "correct horse battery"
 	c := harness.StartCluster(t, 3, "--bcrypt-cost=4", "--unsafe-no-fsync")
 	anybody := harness.Connect(t, c.Endpoints()...)
@@ -85,6 +87,7 @@ func TestUsersAreReplicatedAndIncludedInSnapshots(t *testing.T) {
 // No member serves a request before authentication is enabled. The password file is used only at
 // bootstrap.
 func TestBootstrapWithAuthEnabled(t *testing.T) {
+	slot.Parallel(t)
 	path := harness.BuildEtcdctl(t)
 	file := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(file, []byte("open sesame\n"), 0o600); err != nil {
@@ -113,6 +116,7 @@ func TestBootstrapWithAuthEnabled(t *testing.T) {
 // certificate is also a user name. If an internal proxy presented that certificate, every caller
 // would become root (CVE-2018-16886).
 func TestCertificateAuthenticatesOnlyItsHolder(t *testing.T) {
+	slot.Parallel(t)
 	d := harness.IssueCertificates(t, "m1")
 	d.Run(t, "issue", "client", "root")
 	c := harness.NewCluster(t, 1, "--unsafe-no-fsync")

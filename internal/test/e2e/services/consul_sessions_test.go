@@ -7,11 +7,12 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // The agent is enrolled and follows only what is used, and its callers have no grant for sessions.
 func TestConsulSessionsBelongToTheirUsers(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	for _, command := range []string{
 		"role add app", "role grant-permission app readwrite app/ --prefix", "role grant-permission app readwrite /muster/v1/ --prefix",

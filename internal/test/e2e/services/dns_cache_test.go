@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/internal/load/dnsload"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // grpcRequestCount returns the number of gRPC requests that a member has received, including
@@ -42,6 +43,7 @@ func addressesOf(t *testing.T, m *harness.Member, name string) (found []string) 
 // A DNS query must not cause a request to the store. In contrast, CoreDNS's etcd plugin reads each
 // key's lease on every query.
 func TestDNSQueriesCauseNoStoreRequests(t *testing.T) {
+	slot.Parallel(t)
 	m := harness.StartCluster(t, 1).Members[0]
 	a := harness.RegistryOf(m)
 	a.Register(t, "web/instances/a", `{"endpoints":[{"name":"http","addr":"10.0.0.1","port":1}],"ttl":60}`)

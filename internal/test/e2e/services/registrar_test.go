@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // These tests cover common mistakes of new registrar users and the resulting messages.
@@ -33,6 +34,7 @@ func awaitCommandOutput(t *testing.T, text string, args ...string) {
 }
 
 func TestPendingInstanceReasonAppearsInListShowAndLog(t *testing.T) {
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 1)
 	m := c.Members[0]
 	backend := httptest.NewServer(http.NotFoundHandler())
@@ -53,6 +55,7 @@ func TestPendingInstanceReasonAppearsInListShowAndLog(t *testing.T) {
 }
 
 func TestSecondRegistrarOfNodeTakesOver(t *testing.T) {
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 1)
 	first := harness.StartSidecar(t, c, "web", "--port=http=8080", "--node=h1")
 	harness.AwaitAnswer(t, c.Members[0].DNS, harness.WebName, 1)
@@ -73,7 +76,7 @@ func TestSecondRegistrarOfNodeTakesOver(t *testing.T) {
 }
 
 func TestRegistrarExitsPromptlyDuringOutage(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 1)
 	patient, hurried := harness.StartSidecar(t, c, "web", "--port=http=8080"),
 		harness.StartSidecar(t, c, "db", "--port=5432", "--drain-delay=1m")
@@ -94,6 +97,7 @@ func TestRegistrarExitsPromptlyDuringOutage(t *testing.T) {
 // The test runs in a network namespace where a second address on loopback acts as the host's
 // external address.
 func TestRegistrarOnMemberHostRegistersExternalAddress(t *testing.T) {
+	slot.Parallel(t)
 	prereq.Namespaces(t)
 	script := `set -e
 ip link set lo up; ip addr add 10.9.8.7/32 dev lo
@@ -111,6 +115,7 @@ cat registrar.log`
 }
 
 func TestARegistrarsConfigurationIsRefusedInOneLine(t *testing.T) {
+	slot.Parallel(t)
 	file := filepath.Join(t.TempDir(), "registrar.yaml")
 	for text, want := range map[string]string{
 		"services: []\nlease:\n  tll: 1": "line 3: lease: unknown field \"tll\": valid fields are ttl, file",

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // events reads a stream of server-sent events, each with a name, data and ID.
@@ -68,6 +69,7 @@ func (e *events) want(t *testing.T, name string, texts ...string) {
 }
 
 func TestEveryRegistryRouteWorksOverPlainHTTP(t *testing.T) {
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 1)
 	a := harness.RegistryOf(c.Members[0])
 	g := a.Register(t, "web/instances/web-1",
@@ -133,6 +135,7 @@ func TestEveryRegistryRouteWorksOverPlainHTTP(t *testing.T) {
 }
 
 func TestStreamResumesAfterRestart(t *testing.T) {
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 1)
 	m := c.Members[0]
 	a := harness.RegistryOf(m)
@@ -168,6 +171,7 @@ func TestStreamResumesAfterRestart(t *testing.T) {
 
 // A client that resumes from a compacted revision must not silently stop receiving events.
 func TestStreamResumesFromCompactedRevision(t *testing.T) {
+	slot.Parallel(t)
 	m := harness.StartCluster(t, 1).Members[0]
 	a := harness.RegistryOf(m)
 	const one = `{"endpoints":[{"addr":"10.0.0.7","port":1}],"ttl":3600}`
@@ -191,7 +195,7 @@ func TestStreamResumesFromCompactedRevision(t *testing.T) {
 // and restarting the store must not undo a change made in the agent. That would happen if the agent
 // and the store both defined the same state.
 func TestRestartsDoNotUndoInstanceStateChanges(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 1)
 	m := c.Members[0]
 	a := harness.RegistryOf(m)
@@ -255,7 +259,7 @@ func TestRestartsDoNotUndoInstanceStateChanges(t *testing.T) {
 }
 
 func TestDrainWaitReturnsAfterPropagation(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 3)
 	a := harness.RegistryOf(c.Members[0])
 	ctl := func(args ...string) harness.Result {
@@ -318,6 +322,7 @@ func TestDrainWaitReturnsAfterPropagation(t *testing.T) {
 
 // An acknowledged write must appear in the first snapshot of any later stream, on any member.
 func TestFirstSnapshotIncludesAcknowledgedWrites(t *testing.T) {
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 3)
 	a := harness.RegistryOf(c.Members[0])
 	for i := range 12 {
@@ -332,6 +337,7 @@ func TestFirstSnapshotIncludesAcknowledgedWrites(t *testing.T) {
 // A browser's EventSource reconnects after a broken connection or an ended stream, but gives up
 // permanently on any status other than 200.
 func TestEventSourceReconnectsDuringSlowStart(t *testing.T) {
+	slot.Parallel(t)
 	const site = "https://console.example"
 	c := harness.StartCluster(t, 3, "--cors="+site)
 	m := c.Members[0]

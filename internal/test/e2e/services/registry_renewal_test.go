@@ -5,11 +5,13 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // A renewal reports whether the instance is still registered. An instance can be removed while its
 // lease is still alive.
 func TestRenewalReportsLostInstances(t *testing.T) {
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 3)
 	a, b := harness.RegistryOf(c.Members[0]), harness.RegistryOf(c.Members[1])
 	at := func(port int, more string) string {

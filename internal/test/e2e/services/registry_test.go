@@ -15,6 +15,7 @@ import (
 
 	"github.com/musterhq/muster/discovery/httpapi"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // These tests check that Muster avoids known failure modes of other registries. Similar tests for
@@ -42,7 +43,7 @@ func statuses(t *testing.T, a harness.RegistryAPI, service string) map[string]in
 // When many instances stop renewing at once, the registry keeps them and marks them as suspect. It
 // must neither keep them forever nor report them as healthy.
 func TestSuspectInstancesAreMarkedAndEventuallyRemoved(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	const agents, each, ttl = 12, 5, 3
 	c := harness.StartCluster(t, 1, "--suspect-time=4s")
 	m := c.Members[0]
@@ -121,7 +122,7 @@ func TestSuspectInstancesAreMarkedAndEventuallyRemoved(t *testing.T) {
 // After a leader stall, leases must not all expire together, which would remove instances that were
 // still renewing.
 func TestLeaderStallExpiresNoRenewedLeases(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	const leases, ttl = 1000, 4
 	c := harness.StartCluster(t, 3)
 	stalled := c.Leader(t, harness.Connect(t, c.Endpoints()...))
@@ -162,6 +163,7 @@ func TestLeaderStallExpiresNoRenewedLeases(t *testing.T) {
 
 // A registry that has just started and has loaded nothing yet must not return empty results.
 func TestRestartedMemberGivesNoEmptyAnswers(t *testing.T) {
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 1)
 	m := c.Members[0]
 	a := harness.RegistryOf(m)
@@ -204,7 +206,7 @@ func TestRestartedMemberGivesNoEmptyAnswers(t *testing.T) {
 
 // Adding or removing a second registration on the same lease must not remove the first.
 func TestRegistrationsOnOneLeaseAreIndependent(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	const ttl = 2
 	a := harness.RegistryOf(harness.StartCluster(t, 1).Members[0])
 	g := a.Register(t, "one/instances/a", fmt.Sprintf(`{"endpoints":[{"addr":"10.0.0.7","port":1}],"ttl":%d}`, ttl))
@@ -226,6 +228,7 @@ func TestRegistrationsOnOneLeaseAreIndependent(t *testing.T) {
 // A lookup of the namespace "user" must not match "user-admin", and a lookup of the service "web"
 // must not match "web-admin". They would match if the key prefix had no trailing slash.
 func TestHTTPLookupDoesNotMatchLongerNames(t *testing.T) {
+	slot.Parallel(t)
 	a := harness.RegistryOf(harness.StartCluster(t, 1).Members[0])
 	var last int64
 	for _, name := range []string{"web.user", "web-admin.user", "web.user-admin"} {
@@ -247,6 +250,7 @@ func TestHTTPLookupDoesNotMatchLongerNames(t *testing.T) {
 // A flapping check must not rewrite the other instances of its registrar, which could make them
 // appear unhealthy for a moment.
 func TestFlappingCheckDoesNotRewriteOtherInstances(t *testing.T) {
+	slot.Parallel(t)
 	a := harness.RegistryOf(harness.StartCluster(t, 1).Members[0])
 	for _, id := range []string{"a", "b", "c"} {
 		a.Register(t, "web/instances/"+id, `{"endpoints":[{"addr":"10.0.0.7","port":1}]}`)
@@ -265,6 +269,7 @@ func TestFlappingCheckDoesNotRewriteOtherInstances(t *testing.T) {
 
 // Permission to register a service must not allow a user to run commands on hosts.
 func TestRegistrationCannotRunCommands(t *testing.T) {
+	slot.Parallel(t)
 	a := harness.RegistryOf(harness.StartCluster(t, 1).Members[0])
 	for _, check := range []string{`"checks":[{"exec":["id"]}]`, `"check":{"script":"id"}`, `"check":{"args":["id"]}`, `"exec":["id"]`} {
 		a.Want(t, 400, "PUT", "/v1/services/web/instances/a",

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // registryAs returns the registry API with the user's basic-auth credentials.
@@ -25,6 +26,7 @@ func (e *events) requireEnd(t *testing.T, whose string) {
 // Users and roles change while streams are open. A user who loses read permission receives no later
 // events, and other users' streams continue.
 func TestRegistryStreamEndsWhenPermissionIsRevoked(t *testing.T) {
+	slot.Parallel(t)
 	m := harness.StartCluster(t, 1, "--bcrypt-cost=4").Members[0]
 	const one = `{"endpoints":[{"addr":"10.0.0.7","port":1}],"ttl":3600}`
 	nameless := followEvents(t, harness.RegistryOf(m), "/v1/services/web", "")
@@ -51,6 +53,7 @@ func TestRegistryStreamEndsWhenPermissionIsRevoked(t *testing.T) {
 // An instance's fields come from several keys. Each field is visible only to users who can read its
 // key.
 func TestRegistryFieldsFollowKeyPermissions(t *testing.T) {
+	slot.Parallel(t)
 	m := harness.StartCluster(t, 1, "--bcrypt-cost=4").Members[0]
 	a := harness.RegistryOf(m)
 	lease := a.Register(t, "web/instances/w1",

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // sidecarArgs returns the arguments of a sidecar for the service web.
@@ -17,7 +18,7 @@ func sidecarArgs(node, dataDir string, more ...string) []string {
 }
 
 func TestASidecarIsNotToldToRevokeAnAgent(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	spent, valid := c.TokenFile(t, "--for=agent"), c.TokenFile(t, "--for=agent")
 	named := c.TokenFile(t, "--for=agent", "--name=h2")
@@ -44,7 +45,7 @@ func TestASidecarIsNotToldToRevokeAnAgent(t *testing.T) {
 }
 
 func TestASecondCopyIsToldAboutItsID(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	args := sidecarArgs("h1", t.TempDir(), "--enroll-file", c.TokenFile(t, "--for=agent"))
 	startCopy := func(more ...string) *harness.Process {
@@ -60,7 +61,7 @@ func TestASecondCopyIsToldAboutItsID(t *testing.T) {
 }
 
 func TestDaemonsWithoutATokenNameTheCause(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	member := harness.StartManaged(t, 1).Members[0].Client
 	var daemons []*harness.Process
 	for _, args := range [][]string{
@@ -83,7 +84,7 @@ func TestDaemonsWithoutATokenNameTheCause(t *testing.T) {
 }
 
 func TestASidecarThatWaitsToEnrollStopsCleanly(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	args := sidecarArgs("h1", t.TempDir(), "--enroll-file", c.TokenFile(t, "--for=agent"), "--", "false")
 	c.Members[0].Kill()

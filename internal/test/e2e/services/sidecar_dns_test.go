@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // awaitRegistration returns the time at which the watch reports the instance.
@@ -38,7 +39,7 @@ func awaitRegistration(t *testing.T, ch clientv3.WatchChan) time.Time {
 }
 
 func TestDNSAddsSidecarPromptlyAndRemovesItAfterKill(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 3)
 	cl := harness.Connect(t, c.Endpoints()...)
 	server := c.Members[0].DNS
@@ -76,6 +77,7 @@ func TestDNSAddsSidecarPromptlyAndRemovesItAfterKill(t *testing.T) {
 }
 
 func TestDigGetsTheServiceWithItsAddress(t *testing.T) {
+	slot.Parallel(t)
 	dig := prereq.Program(t, "dig")
 	c := harness.StartCluster(t, 1)
 	m := c.Members[0]
@@ -156,7 +158,7 @@ func TestDigGetsTheServiceWithItsAddress(t *testing.T) {
 }
 
 func TestSidecarReregistersAfterOutage(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartCluster(t, 1)
 	m := c.Members[0]
 	separate := harness.FreePort(t)

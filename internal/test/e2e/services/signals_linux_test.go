@@ -22,6 +22,7 @@ import (
 	shared "github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // reportingJob prints each signal that it gets, and exits with 7 on a stop signal. SIGALRM makes it read
@@ -72,7 +73,7 @@ type signalSubject struct {
 }
 
 func TestSignalsMeanTheSameEverywhere(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	prereq.Program(t, "python3")
 	endpoint := cluster.Start(t, 1).Endpoints()[0]
 	all := []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT}
@@ -95,7 +96,7 @@ func TestSignalsMeanTheSameEverywhere(t *testing.T) {
 		} {
 			for _, stop := range setting.stops {
 				t.Run(fmt.Sprint(strings.Fields(subject.args)[:2], setting.name, " ", stop), func(t *testing.T) {
-					t.Parallel()
+					slot.Parallel(t)
 					checkSignals(t, endpoint, fmt.Sprintf("s%d-%d-%d", i, j, stop), subject, setting, stop)
 				})
 			}
@@ -164,7 +165,7 @@ func checkSignals(t *testing.T, endpoint, name string, subject signalSubject, in
 }
 
 func TestSignalsWhileNoCommandRuns(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	endpoint := cluster.Start(t, 1).Endpoints()[0]
 	plain, nohup := signalSetting{line: "%s"}, signalSetting{line: "nohup %s"}
 	const instances = "ctl get --prefix --keys-only /muster/v1/inst/"
@@ -188,7 +189,7 @@ func TestSignalsWhileNoCommandRuns(t *testing.T) {
 		{plain, "ctl queue take i --forever", "-- true", "ctl queue stats i", "consumers: 1", syscall.SIGHUP, "0"},
 	} {
 		t.Run(c.args, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			r := &signalRun{t: t, endpoint: endpoint}
 			if c.status != "0" { // a waiter
 				holder := &signalRun{t: t, endpoint: endpoint}
@@ -218,7 +219,7 @@ func TestSignalsWhileNoCommandRuns(t *testing.T) {
 }
 
 func TestSIGHUPCostsAWorkerNoItem(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	endpoint := cluster.Start(t, 1).Endpoints()[0]
 	plain, terminal := signalSetting{line: "%s"}, signalSetting{line: "%s", terminal: true, shell: true}
 	const wait = `echo started; while :; do sleep 0.05; done`
@@ -234,7 +235,7 @@ func TestSIGHUPCostsAWorkerNoItem(t *testing.T) {
 		"loses-terminal":  {terminal, `trap "" HUP; ` + wait},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			r := &signalRun{t: t, endpoint: endpoint}
 			r.run("ctl queue put " + name + " item")
 			take := "ctl queue take " + name + " --max-attempts 1 --ttl 60"
@@ -256,14 +257,14 @@ func TestSIGHUPCostsAWorkerNoItem(t *testing.T) {
 
 // Like Node.js, the command does not keep the signals ignored that it inherits.
 func TestNohupKeepsTheEndOfTheSessionFromTheCommand(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	endpoint := cluster.Start(t, 1).Endpoints()[0]
 	const command = `-- env --default-signal sh -c 'echo $$ >pid; exec sleep 60'`
 	nohup := signalSetting{line: `(trap "" HUP; %s </dev/null) &`, terminal: true, shell: true} // keeps the output
 
 	for _, args := range []string{quickSidecar, "ctl lock "} {
 		t.Run(args[:3], func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			r := &signalRun{t: t, endpoint: endpoint}
 			r.start(nohup, args+"kept", command)
 			var pid int
@@ -292,7 +293,7 @@ func isRunning(pid int) bool {
 }
 
 func TestTheTerminalSurvivesAnyEndOfTheCommand(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	endpoint := cluster.Start(t, 1).Endpoints()[0]
 	garbage := filepath.Join(t.TempDir(), "garbage")
 	shared.Do(t, program.WriteScript(garbage, "no program"))
@@ -312,7 +313,7 @@ func TestTheTerminalSurvivesAnyEndOfTheCommand(t *testing.T) {
 }
 
 func TestAWrapperThatExitsOnSIGQUITLeavesNoProgramWithoutTheLock(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	r := &signalRun{t: t, endpoint: cluster.Start(t, 1).Endpoints()[0]}
 	const wrapper = `-- sh -c 'trap "exit 0" QUIT; sh -c "echo program \$\$.; exec sleep 60" & wait'`
 	r.start(signalSetting{line: "%s"}, "ctl lock wrapped", wrapper)

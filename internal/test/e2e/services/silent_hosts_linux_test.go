@@ -10,13 +10,14 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestSilentHostsLeaveLookupsBeforeTheirLeasesExpire(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts real members")
 	}
-	t.Parallel()
+	slot.Parallel(t)
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		h1, h2, laptop := p.Host("h1"), p.Host("h2"), p.Host("laptop")
 		awaitAddresses := func(want ...string) {
@@ -53,7 +54,7 @@ func TestSilentHostsLeaveLookupsBeforeTheirLeasesExpire(t *testing.T) {
 }
 
 func TestSmallServiceSurvivesItsAgentsWhileItAcceptsConnections(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	token := c.TokenFile(t, "--for=agent", "--uses=9")
 	addresses := []string{"127.0.1.1", "127.0.1.2"}
@@ -102,7 +103,7 @@ func TestSmallServiceSurvivesItsAgentsWhileItAcceptsConnections(t *testing.T) {
 }
 
 func TestFiltersFindAKeptInstanceBesideConfirmedOnes(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 1)
 	c.Run(t, "user add app:secret")
 	c.Run(t, "user grant-role app root")
@@ -131,7 +132,7 @@ func TestFiltersFindAKeptInstanceBesideConfirmedOnes(t *testing.T) {
 }
 
 func TestRecreatedFleetDoesNotWaitForTheSuspectTime(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.StartManaged(t, 3)
 	token := c.TokenFile(t, "--for=agent", "--ephemeral", "--free-after=1s", "--uses=9")
 	var old []harness.EnrolledHost

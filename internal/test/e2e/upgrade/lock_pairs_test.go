@@ -47,7 +47,7 @@ func checkLockPairs(t *testing.T, old string) {
 		{name: "the released ctl", acquire: acquireByCommand(old, "ctl", endpoint)},
 		{name: "the released service", acquire: acquireByService(harness.Connect(t, oldMember.Client))},
 	}
-	var names sync.WaitGroup // they mostly wait, so run more at once than t.Parallel would
+	var names sync.WaitGroup // they mostly wait, so they share one slot
 	defer names.Wait()
 	for _, verb := range []string{"lock", "elect"} {
 		for _, form := range []string{"%s-plain", "/%s-leading", "/%s-trailing/"} {

@@ -8,10 +8,11 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func TestAnHTTPHolderOfANameWithASlashMovesBetweenReleases(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.NewCluster(t, 2, "--unsafe-no-fsync")
 	upgraded, old := c.Members[0], c.Members[1]
 	old.Program = prereq.LastReleaseBinary(t)

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/test/compat"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 const (
@@ -106,6 +107,7 @@ func TestRecordReleasedAgentData(t *testing.T) {
 	if compat.Recording() == "" {
 		t.Skip("for releases: make record-release")
 	}
+	slot.Parallel(t)
 	dir := t.TempDir()
 	s := newSampleSite(t, dir)
 	s.us.Start(t)
@@ -147,13 +149,14 @@ func TestRecordReleasedAgentData(t *testing.T) {
 }
 
 func TestFilesOfEarlierAgentsAndLinksOpen(t *testing.T) {
+	slot.Parallel(t)
 	archives := harness.Must[[]string](t)(filepath.Glob(filepath.Join(compat.Folder(t), "*", agentArchive)))
 	if len(archives) == 0 && compat.Recording() == "" {
 		t.Fatal("no release has an " + agentArchive)
 	}
 	for _, archive := range archives {
 		t.Run(filepath.Base(filepath.Dir(archive)), func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			dir := t.TempDir()
 			if err := unpack(archive, dir); err != nil {
 				t.Fatal(err)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // Release 0.1.0 wrote the three data directories of this sample, at feature level 1. The member m3
@@ -16,7 +17,7 @@ import (
 const threeOldMembers = "testdata/three-members-0.1.0.tar.gz"
 
 func TestThreeMembersWithTheFirstReleasedDataOpenWhileOneIsDead(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	if !isolated(t) { // the data fixes the members' ports
 		return
 	}

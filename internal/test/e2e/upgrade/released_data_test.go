@@ -27,6 +27,7 @@ import (
 	"github.com/musterhq/muster/internal/test/compat"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 const (
@@ -43,6 +44,7 @@ func TestRecordReleasedData(t *testing.T) {
 	if compat.Recording() == "" {
 		t.Skip("for releases: make record-release")
 	}
+	slot.Parallel(t)
 	dir := t.TempDir()
 	m := harness.NewMember(t, "m1", storedAt, "--initial-cluster=m1=http://127.0.0.1:2380")
 	m.Dir = filepath.Join(dir, "data")
@@ -96,9 +98,10 @@ func TestRecordReleasedData(t *testing.T) {
 }
 
 func TestDataOfEarlierReleasesOpens(t *testing.T) {
+	slot.Parallel(t)
 	for _, release := range compat.Releases(t) {
 		t.Run(release, func(t *testing.T) {
-			t.Parallel()
+			slot.Parallel(t)
 			dir := t.TempDir()
 			if err := unpack(filepath.Join(compat.Folder(t), release, "stored.tar.gz"), dir); err != nil {
 				t.Fatal(err)
@@ -221,6 +224,9 @@ func dumpContents(t *testing.T, cl *clientv3.Client) string {
 }
 
 func pack(file, dir string) error {
+	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
+		return err
+	}
 	f, err := os.Create(file)
 	if err != nil {
 		return err

@@ -30,6 +30,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // secureArchive holds the files of a secure cluster and of a restored one, with their hosts.
@@ -209,6 +210,7 @@ func TestRecordReleasedSecureData(t *testing.T) {
 	if compat.Recording() == "" {
 		t.Skip("for releases: make record-release")
 	}
+	slot.Parallel(t)
 	if !isolated(t) {
 		return
 	}
@@ -344,7 +346,7 @@ func (s *secureSite) recordRestoredCluster() {
 }
 
 func TestFilesOfEarlierSecureClustersOpen(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	if !isolated(t) {
 		return
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 func restartWith(t *testing.T, m *harness.Member, env ...string) {
@@ -38,7 +39,7 @@ func awaitLevel(t *testing.T, level float64, members ...*harness.Member) {
 }
 
 func TestANewClusterRefusesAHoldBelowTheFloorAndReportsOthers(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	c := harness.NewManaged(t)
 	m := c.NewMember(t)
 	flags := append(harness.ListenFlags(m), "--init="+m.Client)
@@ -72,7 +73,7 @@ func TestANewClusterRefusesAHoldBelowTheFloorAndReportsOthers(t *testing.T) {
 }
 
 func TestAClusterThatIsHeldBelowTheFloorSurvivesItsFirstUpgradedMember(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	old, c := prereq.LastReleaseBinary(t), harness.NewCluster(t, 3, "--unsafe-no-fsync")
 	for _, m := range c.Members {
 		m.Program, m.Env = old, []string{harness.HoldAt(harness.LowHold)}
@@ -112,7 +113,7 @@ func TestAClusterThatIsHeldBelowTheFloorSurvivesItsFirstUpgradedMember(t *testin
 }
 
 func TestANewClusterOfTwoReleasesServesWithoutItsThirdMember(t *testing.T) {
-	t.Parallel()
+	slot.Parallel(t)
 	old := prereq.LastReleaseBinary(t)
 	for name, programs := range map[string][]string{
 		"old leader": {old, harness.Muster}, "new leader": {harness.Muster, old},

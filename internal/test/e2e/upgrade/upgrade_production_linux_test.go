@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 // TestAProductionUpgradeIsTakenBack follows the upgrade guide. It reads the level to hold from the
@@ -18,6 +19,7 @@ func TestAProductionUpgradeIsTakenBack(t *testing.T) {
 	if *upgradeTime == 0 {
 		t.Skip("run by make upgrades")
 	}
+	slot.Parallel(t)
 	old := prereq.LastReleaseBinary(t)
 	cluster.WithProductionOf(t, old, func(p *cluster.Production) {
 		level := harness.ProductionLevel(p)

@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 var upgradeTime = flag.Duration("upgrades", 0,
@@ -32,6 +33,7 @@ const oldProgramEnv = "MUSTER_E2E_OLD_PROGRAM"
 // TestClustersAreUpgradedUnderLoad runs members on a non-loopback address, as in production. See
 // make upgrades.
 func TestClustersAreUpgradedUnderLoad(t *testing.T) {
+	slot.Parallel(t)
 	old, oldProgram := prereq.LastReleaseBinary(t), os.Getenv(oldProgramEnv)
 	if oldProgram == "" {
 		oldProgram = harness.BuildAgainstRelease(t, "oldprogram")
@@ -78,7 +80,7 @@ func runInNamespace(t *testing.T, env string) {
 		t.Fatal(err)
 	}
 	cmd := exec.CommandContext(t.Context(), "unshare", "-rn", self, "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=0", fmt.Sprintf("-upgrades=%v", *upgradeTime), "-record="+compat.Recording())
-	cmd.Env = append(os.Environ(), cluster.BinaryEnv+"="+harness.Muster, env)
+	cmd.Env = append(os.Environ(), cluster.BinaryEnv+"="+harness.Muster, slot.DirEnv+"="+t.TempDir(), env)
 	cmd.SysProcAttr = program.WithParent()
 	cmd.Stdout, cmd.Stderr = t.Output(), t.Output()
 	if err := cmd.Run(); err != nil {

@@ -10,9 +10,9 @@ import (
 	"github.com/musterhq/muster/internal/registry"
 )
 
-// A sharer reduces the memory of decoded records. Their strings are slices of the whole JSON text,
-// and most of their strings, lists and maps are equal to those of other records. The sharer replaces
-// each with an equal one that is already in use, or else with a copy of its own.
+// A sharer reduces the memory of decoded records. Most of their strings, lists and maps are equal to
+// those of other records. The sharer replaces each with an equal one that is already in use, or else
+// with a copy of its own, because a name may be a slice of the record's key.
 //
 // The zero value is ready for use. It is not safe for concurrent use.
 type sharer struct {

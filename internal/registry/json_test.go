@@ -74,6 +74,72 @@ func TestDecodeAcceptsProtojsonVariants(t *testing.T) {
 	}
 }
 
+// Each row is a case in which the defaults of encoding/json/v2 would give another result.
+func TestUnusualInstancesEqualTheirStoredForm(t *testing.T) {
+	const unlisted = `"state":"UNLISTED_UP","consul_unlisted":{"unlisted":true}`
+	for _, c := range []struct{ in, stored string }{
+		// The last of several members wins, under either name.
+		{`"node":"a","node":"b"`, `"node":"b"`},
+		{`"warn_weight":0,"warnWeight":2`, `"warn_weight":2`},
+		{`"warnWeight":2,"warn_weight":0`, `"warn_weight":0`},
+		{`"meta":{"a":"1"},"meta":{"b":"2","b":"3"}`, `"meta":{"b":"3"}`},
+		{`"locality":{"zone":"a","x":1},"locality":{"host":"h"}`, `"locality":{"host":"h"}`},
+		{`"endpoints":[{"port":1,"x":1}],"endpoints":[{"app":"a"}]`, `"endpoints":[{"app":"a"}]`},
+		{`"endpoints":[{"port":1}],"endpoints":"none"`, `"endpoints":"none"`},
+		{`"endpoints":"none","endpoints":[]`, ``},
+		{`"state":"NEWER","state":2`, `"state":"UP"`},
+		{unlisted + `,"consul":{}`, unlisted},
+
+		// A null, and an empty list or map, are like an omitted member.
+		{`"node":"a","node":null,"weight":5,"weight":null`, `"node":"a","weight":5`},
+		{`"meta":{"a":"1","a":null,"b":null},"meta":null`, `"meta":{"a":"1"}`},
+		{`"x":null,"y":[null],"locality":{"x":null}`, `"y":[null]`},
+		{`"tags":[],"meta":{},"tagged_addrs":{"a":null},"consul":"x"`, ``},
+
+		// Only exact names are known. Unknown members keep their order and the text of their values.
+		{`"Node":"a","WARN_WEIGHT":1,"nodeAssumed":true`, `"Node":"a","WARN_WEIGHT":1,"nodeAssumed":true`},
+		{`"z":[1, 2.50] , "dnsTtlHint":3,"a":"\u0041","z":1`, `"dns_ttl_hint":3,"z":[1, 2.50],"a":"\u0041","z":1`},
+		{`"\u006eode":"a","\u0078<":1`, `"node":"a","x\u003c":1`},
+		{`"endpoints":[{"warnWeight":1}]`, `"endpoints":[{"warnWeight":1}]`},
+
+		{`"node":"a\ud800"`, `"node":"a\ufffd"`},
+		{`"weight":"007","priority":2.0,"start_unix_ms":"-1e3"`, `"weight":7,"priority":2,"start_unix_ms":-1000`},
+	} {
+		got, want := decoded(t, "{"+c.in+"}"), decoded(t, "{"+c.stored+"}")
+		if !reflect.DeepEqual(got, want) {
+			t.Errorf("%s:\ngot  %+v\nwant %+v", c.in, got, want)
+		}
+		text := strings.TrimSuffix(`{"id":"h12-web","ns":"default","svc":"web",`+c.stored, ",") + "}"
+		if encoded := strings.ReplaceAll(string(got.Encode()), "\ufffd", `\ufffd`); encoded != text {
+			t.Errorf("%s:\ngot  %s\nwant %s", c.in, encoded, text)
+		}
+	}
+}
+
+func TestOtherRecordsAcceptProtojsonVariants(t *testing.T) {
+	h, err := DecodeHealth(Ref{}, []byte(`{"status":2,"sinceUnixMs":"7","checks":{"a":"NEWER","b":null,"c":1},`+
+		`"fail_seconds":{"a":"3","b":null},"passed":[]}`))
+	want := Health{
+		Status: StatusWarning, SinceUnixMS: 7,
+		Checks: map[string]Status{"a": StatusUnknown, "c": StatusPassing}, FailSeconds: map[string]uint32{"a": 3},
+	}
+	if err != nil || !reflect.DeepEqual(h, want) {
+		t.Errorf("got %+v, %v", h, err)
+	}
+
+	o, err := DecodeOverride(Ref{}, []byte(`{"weight":"5","untilUnix":1e3,"x":1}`))
+	if err != nil || o != (Override{Weight: 5, UntilUnix: 1000, unknown: `"x":1`}) {
+		t.Errorf("got %+v, %v", o, err)
+	}
+	n, err := decodeNote("key", []byte(`{"did":"resume","atUnixMs":"7","x":1}`))
+	if err != nil || n != (Note{Did: DidResume, AtUnixMS: 7}) {
+		t.Errorf("got %+v, %v", n, err)
+	}
+	if _, err := DecodeService("a", "b", []byte(`{"failoverBelow":"NaN"}`)); !errors.Is(err, ErrUndecodable) {
+		t.Errorf("a threshold of NaN: got %v", err)
+	}
+}
+
 func TestUnreadableValuesAreRefusedWithAReason(t *testing.T) {
 	for _, c := range []struct{ in, want string }{
 		{"", "empty"},
@@ -89,6 +155,21 @@ func TestUnreadableValuesAreRefusedWithAReason(t *testing.T) {
 		{`{"endpoints":[1]}`, "want an object"},
 		{`{"meta":{"a":1}}`, "want a string"},
 		{"{\"id\":\"\xff\"}", "not UTF-8"},
+		{"{\"x\":\"\xff\"}", "not UTF-8"},
+		{`{"node":"a"} {}`, "not JSON"},
+		{`{"meta":{"a":"b",}}`, "not JSON"},
+		{`{"meta":{"a":nul}}`, "not JSON"},
+		{`{"node":1,"node":"a"}`, "node: undecodable value: want a string, got 1"},
+		{`{"warnWeight":"x"}`, `warn_weight: undecodable value: want an integer in range, got "x"`},
+		{`{"node_assumed":"true"}`, "node_assumed: undecodable value: want true or false"},
+		{`{"tags":["a",null]}`, "tags/1: undecodable value: want a string, got null"},
+		{`{"endpoints":[null]}`, "endpoints/0: undecodable value: want an object, got null"},
+		{`{"endpoints":[{"port":true}]}`, "endpoints/0/port: undecodable value: want an integer"},
+		{`{"endpoints":"all"}`, `endpoints: undecodable value: want a list, got "all"`},
+		{`{"meta":[]}`, "meta: undecodable value: want an object"},
+		{`{"locality":"eu"}`, "locality: undecodable value: want an object"},
+		{`{"state":-1}`, "state: undecodable value: want an integer"},
+		{`{"epoch":1e16}`, "want an integer in range"},
 	} {
 		_, err := DecodeInstance(Ref{"default", "web", "h12-web"}, []byte(c.in))
 		if !errors.Is(err, ErrUndecodable) || !strings.Contains(err.Error(), c.want) {

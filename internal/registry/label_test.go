@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"encoding/json"
 	"strings"
 	"testing"
 )
@@ -53,13 +54,8 @@ func TestAWorkerSurvivesEncodingInItsStoredForm(t *testing.T) {
 	if err != nil || !out.Worker || out.DC != "" || string(out.EncodeKnown()) != string(in.Encode()) || out.Validate(Naming{}) != nil {
 		t.Errorf("got %+v, %v", out, err)
 	}
-	asReleased := func(key, val string) error {
-		if key != "endpoints" {
-			return nil
-		}
-		return eachElement(val, func(string) error { return nil })
-	}
-	if eachMember(string(in.Encode()), asReleased) == nil {
+	var asReleased struct{ Endpoints []struct{} }
+	if json.Unmarshal(in.Encode(), &asReleased) == nil {
 		t.Error("the stored form of a worker has changed")
 	}
 }

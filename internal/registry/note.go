@@ -2,6 +2,7 @@ package registry
 
 import (
 	"context"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"time"
@@ -50,24 +51,20 @@ func (n *Note) encode() []byte {
 	return e.b
 }
 
-func decodeNote(key string, data []byte) (n Note, err error) {
-	err = decodeObject(data, func(key, val string) (err error) {
-		switch key {
-		case "did":
-			n.Did, err = parseString(val)
-		case "by":
-			n.By, err = parseString(val)
-		case "reason":
-			n.Reason, err = parseString(val)
-		case "at_unix_ms", "atUnixMs":
-			n.AtUnixMS, err = i64(val)
-		}
-		return err
-	})
-	if err != nil {
-		err = fmt.Errorf("note %s: %w", key, err)
+type storedNote struct {
+	Did      string         `json:"did"`
+	By       string         `json:"by"`
+	Reason   string         `json:"reason"`
+	AtUnixMS int64          `json:"at_unix_ms" alias:"atUnixMs"`
+	Unknown  jsontext.Value `json:",embed"`
+}
+
+func decodeNote(key string, data []byte) (Note, error) {
+	var s storedNote
+	if err := decodeRecord(data, &s, &s.Unknown); err != nil {
+		return Note{}, fmt.Errorf("note %s: %w", key, err)
 	}
-	return n, err
+	return Note{Did: s.Did, By: s.By, Reason: s.Reason, AtUnixMS: s.AtUnixMS}, nil
 }
 
 // deleteWithNote deletes the given keys and stores the note n, but only if the first of the keys

@@ -2,6 +2,7 @@ package registry
 
 import (
 	"context"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"strings"
@@ -112,29 +113,23 @@ const adminUnreadable = "unreadable"
 // DecodeOverride decodes the value stored at ref's override key. On error it also returns an
 // override that takes the instance out of traffic, because the operator's intent is unknown.
 func DecodeOverride(ref Ref, data []byte) (Override, error) {
-	var o Override
-	if err := decodeObject(data, o.decodeMember); err != nil {
+	var s storedOverrideValue
+	if err := decodeRecord(data, &s, &s.Unknown); err != nil {
 		return Override{Admin: adminUnreadable}, fmt.Errorf("override of %s: %w", ref, err)
 	}
-	return o, nil
+	return Override{
+		Admin: s.Admin, Weight: s.Weight, UntilUnix: s.UntilUnix, By: s.By, Reason: s.Reason,
+		unknown: unknownText(s.Unknown),
+	}, nil
 }
 
-func (o *Override) decodeMember(key, val string) (err error) {
-	switch key {
-	case "admin":
-		o.Admin, err = parseString(val)
-	case "weight":
-		o.Weight, err = u32(val)
-	case "until_unix", "untilUnix":
-		o.UntilUnix, err = i64(val)
-	case "by":
-		o.By, err = parseString(val)
-	case "reason":
-		o.Reason, err = parseString(val)
-	default:
-		appendUnknown(&o.unknown, key, val)
-	}
-	return err
+type storedOverrideValue struct {
+	Admin     string         `json:"admin"`
+	Weight    uint32         `json:"weight"`
+	UntilUnix int64          `json:"until_unix" alias:"untilUnix"`
+	By        string         `json:"by"`
+	Reason    string         `json:"reason"`
+	Unknown   jsontext.Value `json:",embed"`
 }
 
 // Operator is the store interface needed to set overrides. *sdk.Client implements it.

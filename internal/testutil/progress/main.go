@@ -4,10 +4,10 @@
 //
 // Usage:
 //
-//	go test -json PACKAGES | go run ./internal/testutil/progress [-slowest=N] NUMBER-OF-PACKAGES
+//	go test -json PACKAGES | go run ./internal/testutil/progress [FLAGS] NUMBER-OF-PACKAGES
 //
 // It prints the output of failed tests, and the packages that are still running after each quiet
-// half minute. At the end it counts the skipped tests, and lists the N slowest packages and tests.
+// half minute. At the end it counts the skipped tests, and can list the slowest packages and tests.
 // Its exit code says nothing about the tests, so use it with the shell's pipefail.
 package main
 
@@ -21,8 +21,11 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 const quietLimit = 30 * time.Second
@@ -32,6 +35,9 @@ type event struct {
 	Action, Package, Test, Output string
 	Elapsed                       float64
 }
+
+// ends reports whether the event is the result of its test or package.
+func (e event) ends() bool { return e.Action == "pass" || e.Action == "skip" || e.Action == "fail" }
 
 // A run holds the state of a package whose tests are running.
 type run struct {
@@ -48,6 +54,7 @@ type report struct {
 	done    int
 	running map[string]*run
 	failed  []string
+	gate    gate
 	skips   skips
 	timings timings
 	slowest int // how many timings to print
@@ -55,13 +62,23 @@ type report struct {
 
 func main() {
 	slowest := flag.Int("slowest", 0, "list this many of the slowest packages and tests")
+	together := flag.Bool("start-together", false, "give out no slot until all packages are ready; all must run at once")
 	flag.Parse()
-	if flag.NArg() != 1 {
-		fmt.Fprintln(os.Stderr, "usage: go test -json PACKAGES | progress [-slowest=N] NUMBER-OF-PACKAGES")
+	total, err := strconv.Atoi(flag.Arg(0))
+	if err != nil || flag.NArg() != 1 {
+		fmt.Fprintln(os.Stderr, "usage: go test -json PACKAGES | progress [FLAGS] NUMBER-OF-PACKAGES")
 		os.Exit(2)
 	}
 
 	r := report{w: os.Stdout, total: flag.Arg(0), running: map[string]*run{}, slowest: *slowest}
+	if *together {
+		queue, err := slot.Withhold()
+		if err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		r.gate = gate{queue: queue, waiting: total, ready: map[string]bool{}}
+	}
 	r.read(os.Stdin)
 }
 
@@ -115,8 +132,9 @@ func (r *report) add(line string) {
 		r.running[name] = p
 	}
 
+	r.gate.add(e)
 	r.timings.add(name, e)
-	switch ended := e.Action == "pass" || e.Action == "skip" || e.Action == "fail"; {
+	switch ended := e.ends(); {
 	case e.Action == "output" && !strings.HasPrefix(e.Output, "=== "):
 		// The go command attributes a crash to the test that ended last, even if that test passed.
 		if p.reported != "" && e.Test == p.reported {

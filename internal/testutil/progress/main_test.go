@@ -92,3 +92,32 @@ FAIL: c
 		t.Errorf("got\n%s\nwant\n%s", &got, want)
 	}
 }
+
+type closeCounter int
+
+func (c *closeCounter) Close() error {
+	*c++
+	return nil
+}
+
+func TestTheGateOpensWhenEveryPackageIsReady(t *testing.T) {
+	var closed closeCounter
+	g := gate{queue: &closed, waiting: 3, ready: map[string]bool{}}
+	for _, step := range []struct {
+		event  event
+		closed closeCounter
+	}{
+		{event{Action: "pass", Package: "cached"}, 0},
+		{event{Action: "cont", Package: "a", Test: "One"}, 0},
+		{event{Action: "cont", Package: "a", Test: "Two"}, 0},
+		{event{Action: "start", Package: "b"}, 0},
+		{event{Action: "pass", Package: "b", Test: "Serial"}, 0},
+		{event{Action: "fail", Package: "b"}, 1},
+		{event{Action: "pass", Package: "a"}, 1},
+	} {
+		g.add(step.event)
+		if closed != step.closed {
+			t.Fatalf("after %+v, the queue was released %d times, want %d", step.event, closed, step.closed)
+		}
+	}
+}

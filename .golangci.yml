@@ -106,5 +106,3 @@ linters:
       # The simulator passes a fixed context to its members and ends waits with its own clock.
       - path: ^core/simtest/
         linters: [contextcheck]
-formatters:
-  enable: [gofumpt]

@@ -4,7 +4,7 @@ SHELL   := /bin/bash
 GO      ?= go
 BIN     := bin
 PKGS    := ./...
-LINT    := GOGC=400 GOMEMLIMIT=4GiB $(GO) tool -modfile=.ci/tools.mod golangci-lint
+TOOL    := $(GO) tool -modfile=.ci/tools.mod
 
 # All targets use the release's build flags, so that they share compiled packages. Only the race
 # detector needs cgo. Omitting debug information, which releases and tests do not link, saves a fifth
@@ -33,32 +33,68 @@ demo: build ## Run a small cluster, break it, and watch the traffic move
 cluster: build ## Run three local members until Ctrl-C
 	@.ci/cluster $(BIN)/muster
 
+# The programs that the tests run besides the binary. They are built first, so that nothing is compiled
+# while a test measures time. Those of the last release need its commit.
+RELEASE  := $(shell cut -c1-7 .ci/last-release)
+PREVIOUS := $(BIN)/muster-$(RELEASE)
+RELEASED := $(PREVIOUS) $(addprefix $(BIN)/released-,oldprogram publisher)
+HELPERS   = $(BIN)/etcdctl $(BIN)/testclock/muster $(shell git cat-file -e $(RELEASE) 2>/dev/null && echo $(RELEASED))
+
 TEST = GO='$(GO)' BIN='$(BIN)' .ci/test
 
-test: test-$(if $(filter-out 0,$(ALL)),all,short) ## Run the short tests; ALL=1 runs all that this machine can (PKGS=./sdk)
+test: test-$(if $(filter-out 0,$(ALL)),all,short) ## Run the short tests; ALL=1 runs all that this machine can (PKGS=./sdk STAGE=processes)
 
 test-short:
 	@$(TEST) short $(PKGS)
 
-test-all: try-deps build
-	@$(TEST) all $(PKGS)
+test-all: try-deps helpers
+	@HELPERS='$(HELPERS)' $(TEST) $(or $(STAGE),all) $(PKGS)
 
-test-sim:
-	@$(TEST) sim
+test-compile: helpers
+	@$(TEST) compile $(PKGS)
 
-race: build ## Run the tests of concurrent packages under the race detector (QUICK=1)
+race: ## Run the tests of concurrent packages under the race detector
 	@$(TEST) race $(PKGS)
 
 race-compile raced-in-full:
 	@$(TEST) $@ $(PKGS)
 
-lint: vet-laptops ## Run gofmt, the layout check, golangci-lint and vet-laptops
-	@! gofmt -l $$(git ls-files '*.go') | grep .
-	$(GO) run ./internal/testutil/layoutlint $$(cat .ci/last-release)
-	$(LINT) run $(PKGS)
+helpers: $(HELPERS)
+
+$(PREVIOUS): $(BIN)/muster-%:
+	GO=$(GO) .ci/build-version muster $* $@
+
+$(BIN)/released-%: .ci/last-release .ci/build-version $(shell find internal/test/e2e/harness/testdata -name '*.go')
+	GO=$(GO) .ci/build-version $* $(RELEASE) $@
+
+$(BIN)/etcdctl: $(wildcard internal/test/e2e/etcdctl/*)
+	$(GO) build -C $(<D) -buildvcs=false -o "$(abspath $@)" .
+
+# The go command knows whether this file is stale.
+.PHONY: $(BIN)/testclock/muster
+$(BIN)/testclock/muster:
+	$(GO) build -buildvcs=false -tags testclock -o $@ ./cmd/muster
+
+lint: lint-format lint-go ## Check the formatting and layout of Go files, and run their linters
+
+lint-format:
+	@! $(TOOL) gofumpt -l $$(git ls-files '*.go') | sed 's/$$/ is not formatted: run `make format`/' | grep .
+	$(GO) run ./internal/testutil/layoutlint $(RELEASE)
+
+lint-go: lint-golangci lint-fix vet-laptops
+
+lint-golangci:
+	GOGC=400 GOMEMLIMIT=4GiB $(TOOL) golangci-lint run $(PKGS)
+
+lint-fix:
+	@$(GO) fix -diff $(PKGS) || { echo 'run `make format`' >&2; exit 1; }
+
+format: ## Apply go fix and gofumpt
+	$(GO) fix $(PKGS)
+	$(TOOL) gofumpt -w $$(git ls-files '*.go')
 
 lint-scripts: ## Run ShellCheck on the scripts in .ci and the packages; needs make deps FOR=ecosystem
-	shellcheck $$(git grep -lE '^#!.*sh$$' .ci deploy/dist/scripts)
+	shellcheck $$(git grep -lE '^#!.*sh$$|^# shellcheck shell' .ci deploy/dist/scripts)
 
 # The packages that run on macOS and Windows: ctl, the SDK and a member for development.
 PORTABLE = ./cmd/muster ./cmd/internal/cli/ctl ./sdk/... ./recipes/... ./discovery/...
@@ -70,11 +106,9 @@ vet-laptops: ## Vet the portable packages for macOS and Windows, and the short t
 	GOGC=300 GOOS=darwin $(BIN)/vet -scannererr=false $(PORTABLE) $$(GOOS=darwin $(TEST) list-short ./...)
 	GOGC=300 GOOS=windows $(BIN)/vet $(PORTABLE)
 
-check: lint build test-all race mutants ## Run lint, all tests, race and mutants
+check: lint test-all race mutants ## Run lint, all tests, race and mutants
 
-# A cached result would still skip the tests that need these programs.
 deps: ## Install the tests' other programs, with sudo unless you are root (FOR=ecosystem)
-	@$(GO) clean -testcache
 	@GO=$(GO) .ci/install --sudo $(FOR)
 
 try-deps:
@@ -89,7 +123,7 @@ docs: ## Generate the references for commands, configuration, metrics and keys
 clean: ## Remove bin/ and dist/
 	rm -rf $(BIN) dist
 
-include .ci/proofs.mk .ci/bench.mk .ci/console.mk .ci/site.mk .ci/release.mk
+include .ci/proofs.mk .ci/bench.mk .ci/site.mk .ci/console.mk .ci/release.mk
 
 # Only the targets under $(BIN) and node_modules are files.
 .PHONY: $(shell awk -F: '/^[a-z][a-z -]*:/ { print $$1 }' $(MAKEFILE_LIST))

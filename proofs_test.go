@@ -139,3 +139,23 @@ func TestCIRefusesAnUnknownStage(t *testing.T) {
 		t.Errorf("got %v: %s", err, out)
 	}
 }
+
+// The race detector leaves out the packages that .ci/test calls sequential.
+func TestSequentialPackagesHaveNoConcurrency(t *testing.T) {
+	listed := regexp.MustCompile(`\nsequential=\((.+)\)\n`).FindStringSubmatch(read(t, ".ci/test"))
+	if listed == nil {
+		t.Fatal(".ci/test has no list of sequential packages")
+	}
+	concurrent := regexp.MustCompile(`(?m)^\t+go \w.*|"sync(/atomic)?"|\bchan\b`)
+	for dir := range strings.FieldsSeq(listed[1]) {
+		names, _ := filepath.Glob(dir + "/*.go")
+		if len(names) == 0 {
+			t.Errorf("%s has no Go files", dir)
+		}
+		for _, name := range names {
+			if found := concurrent.FindString(read(t, name)); found != "" && !strings.HasSuffix(name, "_test.go") {
+				t.Errorf("%s has %s: remove %s from the sequential packages in .ci/test", name, found, dir)
+			}
+		}
+	}
+}

@@ -14,9 +14,6 @@ bench-etcd: lab $(ETCD) $(BIN)/etcdctl ## Compare with etcd 3.7; takes over an h
 	$(LAB) compare --muster $(BIN)/muster --etcd $(ETCD) --etcdctl $(BIN)/etcdctl \
 	  --rounds 5 --parts $(PARTS) $(ARGS)
 
-$(BIN)/etcdctl: internal/test/e2e/etcdctl/go.mod
-	$(GO) build -C $(<D) -o "$(abspath $@)" .
-
 bench-dns: lab $(COREDNS) ## Compare DNS with CoreDNS
 	$(LAB) compare-dns --muster $(BIN)/muster --coredns $(COREDNS) $(ARGS)
 

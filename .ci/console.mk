@@ -7,8 +7,7 @@ CONSOLE_TOOLS := cmd/internal/console/ui/node_modules/.package-lock.json
 $(CONSOLE_TOOLS): cmd/internal/console/ui/package-lock.json
 	npm --prefix cmd/internal/console/ui ci --ignore-scripts --no-audit --no-fund
 
-console-test: build $(CONSOLE_TOOLS) ## Type-check the console and test it in a browser; needs Node.js and Chromium
-	$(CONSOLE) run check
+console-test: build $(CONSOLE_TOOLS) ## Test the console in a browser; needs Node.js and Chromium
 	$(CONSOLE) test
 
 CLIENT_APPS  = internal/test/e2e/clients/testdata/apps
@@ -24,7 +23,14 @@ lint-clients: $(CONSOLE_TOOLS) ## Lint and type-check the Python and Node client
 	@diff -u sdk/node/muster.d.mts $(BIN)/types/muster.d.mts || { echo "run 'make client-types'" >&2; exit 1; }
 	$(NODE_BIN)/tsc --project .ci
 	$(NODE_BIN)/oxlint --deny correctness --deny suspicious $(NODE_FILES)
-	$(NODE_BIN)/prettier --config cmd/internal/console/ui/package.json --check $(NODE_FILES)
+
+lint-web: lint-format-web $(SITE_TOOLS) ## Lint and type-check the console and the site; needs Node.js
+	$(CONSOLE) run check
+	$(SITE) run check
+
+lint-format-web: $(CONSOLE_TOOLS)
+	$(NODE_BIN)/prettier --log-level warn --check cmd/internal/console/ui/{src,test} site/{.vitepress,src,test}
+	$(NODE_BIN)/prettier --log-level warn --check --config cmd/internal/console/ui/package.json $(NODE_FILES)
 
 client-types: $(CONSOLE_TOOLS) ## Generate the Node client's TypeScript declarations from its JSDoc
 	$(NODE_BIN)/tsc --project .ci/tsconfig.types.json

@@ -74,11 +74,6 @@ recipes-chaos: ## Run all recipes, Consul's locks, shell jobs and four languages
 link-chaos: ## Partition, freeze, restore and recreate three linked clusters
 	$(GO) test ./cmd/internal/cli/link -run TestThreeLinked -v -count=1 -timeout 30m -args -chaos
 
-# The last release's binary, for upgrade tests.
-PREVIOUS := $(BIN)/muster-$(shell cut -c1-7 .ci/last-release)
-$(PREVIOUS): $(BIN)/muster-%:
-	GO=$(GO) .ci/build-version muster $* $@
-
 platform: build $(PREVIOUS) ## Check lookups on members, agents and a link under random events (TIME=20m SEED=n EVENTS=restore,clone FOLLOW=used)
 	$(GO) test -c -o $(BIN)/platform ./internal/test/platform
 	@MUSTER_E2E_BINARY=$(BIN)/muster $(BIN)/platform -test.run '^TestLookups' -test.v -test.timeout 0 -time=$(TIME) -events=$(EVENTS) -follow=$(or $(FOLLOW),mixed) -previous=$(PREVIOUS) $(CHAOS_SEED) $(ARGS)

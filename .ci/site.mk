@@ -14,6 +14,5 @@ site: $(SITE_TOOLS) ## Build the manual as a site in bin/site, and check its lin
 site-preview: $(SITE_TOOLS) ## Serve the site on localhost, and reload each page that you edit
 	$(SITE) start
 
-site-test: site ## Lint the site's code, and test its search, diagrams and layout; needs Chromium
-	$(SITE) run check
+site-test: site ## Test the site's search, diagrams and layout; needs Chromium
 	$(SITE) test

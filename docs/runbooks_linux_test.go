@@ -218,14 +218,14 @@ var (
 )
 
 func TestRunbooksWorkOnAUsedCluster(t *testing.T) {
+	slot.Parallel(t)
 	for _, page := range runbookPages {
 		t.Run(filepath.Base(page), func(t *testing.T) {
+			slot.Parallel(t)
 			var from string
 			if page == "operate/upgrade.md" {
 				from = prereq.LastReleaseBinary(t)
 			}
-			slot.Parallel(t)
-
 			cluster.WithProductionOf(t, from, func(p *cluster.Production) {
 				r := &reader{Production: p, t: t, pasted: map[string]string{}}
 				due := maps.Clone(runbookEvents[page])
@@ -245,9 +245,6 @@ func TestRunbooksWorkOnAUsedCluster(t *testing.T) {
 			})
 		})
 	}
-	// This comes last, so that the last release is compiled before the parallel tests start. It
-	// takes no slot, because only the subtests remain.
-	t.Parallel()
 }
 
 func (r *reader) loseDisk(host string) {

@@ -43,22 +43,6 @@ func asOneWord(path, dir string) (string, error) {
 	return link, os.Symlink(path, link)
 }
 
-// BuildWithTag builds the binary with a build tag, and returns its path in the module's directory
-// bin. It is relinked only if it is stale.
-func BuildWithTag(tag string) (string, error) {
-	root, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", module).Output()
-	if err != nil {
-		return "", fmt.Errorf("find the module: %w", err)
-	}
-	path := filepath.Join(strings.TrimSpace(string(root)), "bin", tag, binaryName)
-	cmd := exec.Command("go", "build", "-tags", tag, "-o", path, module+"/cmd/muster")
-	cmd.Env = append(cmd.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build with the tag %s: %w\n%s", tag, err, out)
-	}
-	return path, nil
-}
-
 // ServerCommand returns the command that starts a member, without the member's flags. Package
 // mustertest documents the search order.
 func ServerCommand(tb testing.TB) []string {

@@ -187,17 +187,6 @@ func requireCommit(tb testing.TB, hash string) {
 	}
 }
 
-// LastReleaseBinary returns the path of the last release's binary. It is built once, into bin/, where
-// all tests and make targets share it.
-func LastReleaseBinary(tb testing.TB) string {
-	tb.Helper()
-	root, target := repository(tb), "bin/muster-"+LastRelease(tb)[:7]
-	if out, err := exec.Command("make", "-C", root, "BIN=bin", target).CombinedOutput(); err != nil {
-		tb.Fatalf("make %s: %v\n%s", target, err, out)
-	}
-	return filepath.Join(root, target)
-}
-
 // repository returns the root of the repository that contains the working directory.
 func repository(tb testing.TB) string {
 	tb.Helper()

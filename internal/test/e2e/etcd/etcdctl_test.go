@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/internal/testutil/slot"
 )
@@ -40,7 +41,7 @@ func TestCompatEtcdctlOverTLSWithUsers(t *testing.T) {
 type etcdctlSuite struct{ harness.Etcdctl }
 
 func runEtcdctl(t *testing.T, c *harness.Cluster) {
-	path := harness.BuildEtcdctl(t)
+	path := prereq.Helper(t, "etcdctl")
 	e := etcdctlSuite{harness.Etcdctl{Path: path, Endpoints: strings.Join(c.Endpoints(), ",")}}
 	t.Run("kv", e.testKV)
 	t.Run("txn", e.testTxn)

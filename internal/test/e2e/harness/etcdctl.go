@@ -1,32 +1,13 @@
 package harness
 
 import (
-	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 )
 
-// Etcdctl runs etcd's command-line client, built from the etcd release whose protocol Muster
-// implements.
+// Etcdctl runs etcd's command-line client. Its Path is usually that of the helper "etcdctl", which
+// has the version in ../etcdctl/go.mod. An etcdctl on PATH could print different output.
 type Etcdctl struct{ Path, Endpoints string }
-
-// BuildEtcdctl builds the version pinned in ../etcdctl/go.mod. An etcdctl on PATH could be any version
-// and print different output.
-func BuildEtcdctl(t *testing.T) string {
-	t.Helper()
-	path, err := filepath.Abs("../../../../bin/etcdctl") // cached there to avoid relinking
-	if err != nil {
-		t.Fatal(err)
-	}
-	cmd := exec.Command("go", "build", "-o", path, ".")
-	cmd.Dir, cmd.Env = "../etcdctl", append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build etcdctl: %v\n%s", err, out)
-	}
-	return path
-}
 
 // Env returns the variables that hold the endpoints, and root's credentials if they are needed.
 func (e Etcdctl) Env() []string {

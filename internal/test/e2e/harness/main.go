@@ -4,16 +4,14 @@ import (
 	"flag"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 
 	"go.uber.org/goleak"
 
 	"github.com/musterhq/muster/internal/identity/certclock"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 )
-
-var buildWithTestClock = sync.OnceValues(func() (string, error) { return cluster.BuildWithTag("testclock") })
 
 // obeyingClock returns the program to run in place of path with the environment env. If env shifts
 // the clock of certificates, the binary under test is replaced by one that has the test clock.
@@ -24,7 +22,7 @@ func obeyingClock(t *testing.T, path string, env []string) string {
 	}) {
 		return path
 	}
-	return Must[string](t)(buildWithTestClock())
+	return prereq.Helper(t, "testclock/muster")
 }
 
 // Muster is the path of the binary under test. Main sets it.

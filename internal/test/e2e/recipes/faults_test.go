@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
@@ -48,7 +49,7 @@ func TestRecipesUnderFaults(t *testing.T) {
 	t.Logf("-recipes-seed=%d", seed)
 	released := ""
 	if *recipesFor > 0 {
-		released = buildReleasedWorker(t)
+		released = prereq.Released(t, "worker")
 	}
 	c := harness.StartCluster(t, 3)
 	admin := harness.Connect(t, c.Endpoints()...)

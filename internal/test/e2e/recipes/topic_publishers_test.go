@@ -129,7 +129,7 @@ func TestPublishersUnderFaults(t *testing.T) {
 	var old, released string
 	if *recipesFor > 0 {
 		hold = []string{harness.HoldAt(int(machine.Floor))}
-		old, released = prereq.LastReleaseBinary(t), harness.BuildAgainstRelease(t, "publisher")
+		old, released = prereq.LastReleaseBinary(t), prereq.Released(t, "publisher")
 	}
 	s := startPublishSite(t, hold...)
 	faults := []func(){
@@ -168,7 +168,7 @@ func TestReleasedPublishersOnABusyTopic(t *testing.T) {
 	}
 	slot.Parallel(t)
 	const period = 3 * time.Second
-	released := harness.BuildAgainstRelease(t, "publisher")
+	released := prereq.Released(t, "publisher")
 	c := harness.StartCluster(t, 3)
 	loads := []*harness.PublishLoad{harness.StartReleasedLoad(t, released, c.Endpoints()...)}
 	harness.AwaitPublications(t, loads)

@@ -4,8 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -82,19 +80,4 @@ func startRecipeClient(t *testing.T, binary string, spec recipeSpec, w *cluster.
 		"MUSTER_ENDPOINTS=" + strings.Join(spec.Endpoints, ","),
 	}
 	return &recipeClient{spec, w, harness.Start(t, out, "", env, binary)}
-}
-
-// buildReleasedWorker compiles this package's tests from the sources of the last release, and
-// returns the path of the test program. When it is started with the environment variable
-// recipeWorkerEnv, that program acts as a worker that uses the released SDK and recipes.
-func buildReleasedWorker(t *testing.T) string {
-	t.Helper()
-	binary, source := filepath.Join(t.TempDir(), "released-worker"), harness.ReleaseSource(t)
-	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off",
-		"-trimpath", "-buildvcs=false", "-o", binary, "./internal/test/e2e")
-	cmd.Dir, cmd.Env = source, append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build the worker of the last release: %v\n%s", err, out)
-	}
-	return binary
 }

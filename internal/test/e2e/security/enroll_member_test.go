@@ -60,7 +60,7 @@ func TestInitServesCertificateAndPasswordUsers(t *testing.T) {
 	c.Ctl(t, "user", "add", "anne:secret")
 	c.Ctl(t, "user", "grant-role", "anne", "root")
 
-	etcd := harness.BuildEtcdctl(t)
+	etcd := prereq.Helper(t, "etcdctl")
 	for _, login := range [][]string{{"--cert", cert, "--key", key}, {"--user", "anne:secret"}} {
 		r := harness.RunProgram(t, nil, "", etcd,
 			slices.Concat([]string{"--endpoints", m.URL(m.Client), "--cacert", ca, "put", "k", "v"}, login)...)

@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
@@ -27,7 +28,7 @@ import (
 
 func TestTLSAcceptsValidClientsAndExplainsRejections(t *testing.T) {
 	slot.Parallel(t)
-	path := harness.BuildEtcdctl(t)
+	path := prereq.Helper(t, "etcdctl")
 	d := harness.IssueCertificates(t, "m1")
 	d.Run(t, "issue", "client", "bob")
 	d.Run(t, "revoke", d.Path("bob", "client.crt"))

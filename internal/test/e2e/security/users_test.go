@@ -17,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
@@ -88,7 +89,7 @@ func TestUsersAreReplicatedAndIncludedInSnapshots(t *testing.T) {
 // bootstrap.
 func TestBootstrapWithAuthEnabled(t *testing.T) {
 	slot.Parallel(t)
-	path := harness.BuildEtcdctl(t)
+	path := prereq.Helper(t, "etcdctl")
 	file := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(file, []byte("open sesame\n"), 0o600); err != nil {
 		t.Fatal(err)

@@ -36,7 +36,7 @@ func TestClustersAreUpgradedUnderLoad(t *testing.T) {
 	slot.Parallel(t)
 	old, oldProgram := prereq.LastReleaseBinary(t), os.Getenv(oldProgramEnv)
 	if oldProgram == "" {
-		oldProgram = harness.BuildAgainstRelease(t, "oldprogram")
+		oldProgram = prereq.Released(t, "oldprogram")
 		t.Run("locks", func(t *testing.T) { checkLockPairs(t, old) })
 		t.Run("roles", func(t *testing.T) { harness.StartRoleMatrix(t, old).Check(t) })
 		t.Run("drains", func(t *testing.T) { checkMixedDrains(t, old) })

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/test/e2e/harness/testdata/publisher/pubload"
+	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -17,7 +18,7 @@ func (u *upgrade) startPublishers(t *testing.T) {
 	t.Helper()
 	if *upgradeTime != 0 {
 		u.publishers = append(u.publishers,
-			harness.StartReleasedLoad(t, harness.BuildAgainstRelease(t, "publisher"), u.Endpoints()...))
+			harness.StartReleasedLoad(t, prereq.Released(t, "publisher"), u.Endpoints()...))
 	}
 	u.publishers = append(u.publishers,
 		harness.StartPublishLoad(t, "direct", 2, harness.SDKClient(t, nil, u.Endpoints()...)))

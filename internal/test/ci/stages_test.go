@@ -1,0 +1,32 @@
+package ci
+
+import (
+	"os/exec"
+	"regexp"
+	"testing"
+)
+
+func TestEveryStageRunsAndIsReported(t *testing.T) {
+	const script = `source ../../../.ci/stages; cd "$1"; node() { :; }
+		required first true
+		stage broken reuse a false
+		stage broken reuse a false
+		stage good reuse a true
+		stage good reuse a true
+		stage good reuse b true
+		finish`
+	const want = `stage +result +time +CPU\nfirst +passed .*\nbroken +FAILED .*\nbroken +FAILED .*\n` +
+		`good +passed .*\ngood +reused .*\ngood +passed .*\ntotal +FAILED +\d+ s +\d+ s\n$`
+	out, err := exec.CommandContext(t.Context(), "bash", "-uc", script, "bash", t.TempDir()).CombinedOutput()
+	if err == nil || !regexp.MustCompile(want).Match(out) {
+		t.Errorf("got the error %v and\n%s", err, out)
+	}
+}
+
+func TestAFailedRequiredStageEndsTheRun(t *testing.T) {
+	const script = `source ../../../.ci/stages; required lint false; stage test true; finish`
+	out, err := exec.CommandContext(t.Context(), "bash", "-uc", script).CombinedOutput()
+	if err == nil || !regexp.MustCompile(`CPU\nlint +FAILED .*\ntotal +FAILED .*\n$`).Match(out) {
+		t.Errorf("got the error %v and\n%s", err, out)
+	}
+}

@@ -75,6 +75,7 @@ func recordFixture(t *testing.T) {
 	ctl("put", "/app/\xff", "\x01\xfe")
 	input = "value(\"/app/a\") = \"other\"\n\nput /app/then 1\n\nput /app/else 1\ndel /app/a\n\n"
 	ctl("txn")
+	ctl("topic", "publish", "news", "first", "second") // an append command
 	ctl("put", "/held", "1", "--lease", strings.Fields(ctl("lease", "grant", "3600"))[1])
 	ctl("put", "/expiring", "1", "--lease", strings.Fields(ctl("lease", "grant", "3"))[1])
 	await("the lease's expiry", func() bool { return ctl("get", "/expiring") == "" })

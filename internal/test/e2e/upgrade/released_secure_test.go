@@ -56,6 +56,10 @@ var secureSamples = []string{
 	"silent/checkpoints/*.db", "h7/agent/lease.json.checks",
 	"settings.yaml", "rollout/log/*.wal", "h8/agent/pod-services.json", "h9/agent/pod-registered",
 	"manual/login", "linked/us/log/*.wal", "work/log/*.wal",
+	"steered/log/*.wal", "held/us/log/*.wal", "checked/history/incident-*", "h11/agent/lease.json.checks",
+	"h12/agent/template-*.*.json", "late/second/history/access-*-*", "late/second/checkpoints/*.authors",
+	"apart/wal/data-dir", "unborn/bootstrapping", "forced/before-recovery-1.db", "forced/force-new-cluster",
+	"rearmed/force-new-cluster", "blocked/old-cluster", "strict/ca.age", "strict/imported/pki/member.json",
 }
 
 // The samples' certificates are issued at this time, and their readers' clocks are set to an hour
@@ -225,6 +229,7 @@ func TestRecordReleasedSecureData(t *testing.T) {
 	s.recordBoundLogin()
 	s.recordKeyLink()
 	s.recordWork()
+	s.recordLevel6Samples()
 	for _, command := range []string{"pki init", "pki issue client ben", "pki revoke ben"} {
 		s.run(command)
 	}
@@ -318,6 +323,7 @@ func (s *secureSite) recordSecureCluster() {
 func (s *secureSite) recordRestoredCluster() {
 	t := s.T
 	m := s.plainServer("plain")
+	s.run(plainCtl + "put crowd/a 1") // the interrupted recovery must keep it
 	s.run("ctl --endpoints=" + plainMember + " snapshot save plain.db")
 
 	registerAt(t, "", &harness.Member{Member: cluster.Member{Client: plainMember}}, "lost", "10.0.0.9", "1h")
@@ -362,6 +368,9 @@ func TestFilesOfEarlierSecureClustersOpen(t *testing.T) {
 				t.Fatal(err)
 			}
 			s.openOffline()
+			if hasLevel6(release) {
+				s.openLevel6Samples()
+			}
 			s.openSecureCluster(release)
 			if hasLevel5(release) {
 				s.openPair()
@@ -401,6 +410,9 @@ func hasSuccessors(release string) bool { return hasAuditors(release) && release
 
 // hasInbox reports whether a release with a secureArchive is 0.9.0 or earlier.
 func hasInbox(release string) bool { return !hasSuccessors(release) || release == "8d532dd" }
+
+// hasLevel6 reports whether a release with a secureArchive is later than 0.9.0.
+func hasLevel6(release string) bool { return !hasInbox(release) }
 
 // openOffline reads the files that need no running member.
 func (s *secureSite) openOffline() {

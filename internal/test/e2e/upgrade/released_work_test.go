@@ -1,10 +1,6 @@
 package upgrade
 
 import (
-	"slices"
-	"strings"
-
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/keyspace"
@@ -24,22 +20,14 @@ const (
 func (s *secureSite) recordWork() {
 	m := s.plainServer("work")
 	cl := harness.Connect(s.T, plainMember)
-	awaitText := func(prefix, text string) {
-		harness.Eventually(s.T, prefix+" has "+text, func() bool {
-			return slices.ContainsFunc(harness.Get(s.T, cl, prefix, clientv3.WithPrefix()).Kvs,
-				func(kv *mvccpb.KeyValue) bool {
-					return strings.Contains(string(kv.Key)+string(kv.Value), text)
-				})
-		})
-	}
 
 	s.write("h10/agent.yaml", slowConfig)
 	h10 := s.agent("h10", "")
-	awaitText(slowHealthKey, "fail_seconds")
+	s.awaitText(cl, slowHealthKey, "fail_seconds")
 	h10.Kill()
 
 	job := s.start("", plainCtl+"lock nightly --min-hold=1s --ttl=3600 -- sleep 600")
-	awaitText("nightly/", keyspace.OverrunNonce)
+	s.awaitText(cl, "nightly/", keyspace.OverrunNonce)
 
 	s.write("hang.sh", "echo started; sleep 600\n")
 	s.run(plainCtl + "queue put jobs poison")
@@ -50,7 +38,7 @@ func (s *secureSite) recordWork() {
 	}
 	// Only a consumer returns the items of lost sessions.
 	worker := s.start("", plainCtl+"queue take jobs")
-	awaitText("jobs/", "(2 in a row)")
+	s.awaitText(cl, "jobs/", "(2 in a row)")
 	s.stop(m)
 	worker.Kill()
 	job.Kill()

@@ -21,7 +21,7 @@ import (
 )
 
 // releasedLevel is the feature level of the last release.
-const releasedLevel = 5
+const releasedLevel = 6
 
 var update = flag.Bool("update", false, "rewrite the unreleased feature level's file in testdata/keyrules")
 

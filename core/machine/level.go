@@ -20,8 +20,8 @@ const (
 	// Floor is the lowest level at which a member serves clients. The machine keeps the rules of the
 	// lower levels, because stored logs and backup archives are replayed through them.
 	Floor Level = 5
-	// Latest is the highest level that this release supports. Level 5 is frozen, because release
-	// 0.6.0 has it: any change to what the state machine does with a command needs level 6.
+	// Latest is the highest level that this release supports. Level 6 is frozen, because release
+	// 0.10.0 has it: any change to what the state machine does with a command needs level 7.
 	Latest Level = 6
 )
 

@@ -91,7 +91,7 @@ func (m *Member) describe() (join.Info, error) {
 	info := join.Info{
 		Version: join.FirstInfoVersion, Level: v.Level, ClusterID: m.ClusterID, Self: m.ID,
 		Index: v.Index, Settled: v.Index >= changed, Members: v.Members, Removed: v.RemovedMembers, Ran: m.tail.namedAfter(v.Index),
-		Admits: m.admits, Claims: true,
+		Admits: m.admits,
 	}
 	info.Ran = append(info.Ran, m.Step.contacts.seen.unnamed(v.Members)...)
 	if simbug.On(simbug.MetForgotten) {

@@ -21,7 +21,6 @@ func (p *peerHandler) Info() ([]byte, error) {
 
 func (n *Node) describeContacts(ctx context.Context) (join.Info, error) {
 	info, err := n.describe()
-	info.Replaces = true
 	if err != nil || n.Leader() != n.Member.ID {
 		return info, err
 	}

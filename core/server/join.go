@@ -77,14 +77,11 @@ func (c *Config) JoinTokens() (tokens transport.Tokens, err error) {
 	if len(tokens) == 0 {
 		return nil, fmt.Errorf("--join-token-file %s is empty: add a secret, for example from `openssl rand -hex 32`", c.JoinTokenFile)
 	}
-	// One member's token file may start with a byte order mark while another's does not. Members of
-	// 0.9.0 send the mark as part of the first secret. So send that secret unchanged, and accept it
-	// both with and without the mark.
-	const mark = "\ufeff"
-	if bare, marked := bytes.CutPrefix(tokens[0], []byte(mark)); marked {
-		return append(tokens, bare), nil
-	}
-	return append(tokens, append([]byte(mark), tokens[0]...)), nil
+	// A token file may start with a byte order mark. Members of release 0.10.0 send the mark as part
+	// of the first secret, so accept that secret with it too.
+	mark := []byte("\ufeff")
+	tokens[0] = bytes.TrimPrefix(tokens[0], mark)
+	return append(tokens, append(mark, tokens[0]...)), nil
 }
 
 const minTokenLength = 16

@@ -6,7 +6,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -84,8 +83,7 @@ func TestJoinTokensIgnoreByteOrderMark(t *testing.T) {
 	for _, content := range []string{secret, "\ufeff" + secret + "\r\n"} {
 		cfg.JoinTokenFile = passwordFile(t, content)
 		tokens, err := cfg.JoinTokens()
-		if err != nil || string(tokens[0]) != strings.TrimSpace(content) || len(tokens) != 2 || !slices.ContainsFunc(tokens, func(b []byte) bool { return string(b) == secret }) ||
-			!slices.ContainsFunc(tokens, func(b []byte) bool { return string(b) == "\ufeff"+secret }) {
+		if err != nil || len(tokens) != 2 || string(tokens[0]) != secret || string(tokens[1]) != "\ufeff"+secret {
 			t.Errorf("%q: %q, %v", content, tokens, err)
 		}
 	}

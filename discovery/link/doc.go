@@ -47,7 +47,7 @@
 // unbounded. A listing finds them again: a value that differs is held unless the source wrote it
 // after the cursor's revision. For keys that the source lacks, the cursor has a few spans of local
 // revisions that tell a held key from one that the source has deleted. The cursor's checksum
-// includes the held values, so a replicator of release 0.9.0 resumes its watch and leaves them alone.
+// includes the held values.
 //
 // The revisions of two clusters have no order. After it finds a local write, the replicator
 // therefore reads the source's revision. Once the watch has reached it, the cursor records that all

@@ -59,7 +59,7 @@ func TestLocalWritesAreHeldThroughEveryInterruption(t *testing.T) {
 			us.restoreFrom(us.member.View())
 			us.link(eu, config)
 		},
-		"takeover by release 0.9.0": func(us, eu *centre, stop func() error) {
+		"a cursor from release 0.9.0": func(us, eu *centre, stop func() error) {
 			stop()
 			cursor := us.cursor()
 			cursor.Held, cursor.Written = linkstate.Held{}, 0

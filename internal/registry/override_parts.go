@@ -37,8 +37,8 @@ var ErrDrained = errors.New("the weight would outlast a drain")
 // storedParts holds the members of a stored override that [Override] does not interpret.
 type storedParts struct {
 	Parts []json.RawMessage `json:"parts,omitempty"`
-	// Drain is the drain beneath a maintenance. An agent of 0.9.0 stores it without Parts, and
-	// restores it when Consul's API ends the maintenance.
+	// Drain is only read. An agent of release 0.9.0 stored the drain beneath a maintenance here,
+	// without Parts.
 	Drain json.RawMessage `json:"interrupted_drain,omitempty"`
 }
 
@@ -140,9 +140,6 @@ func (p parts) record(now time.Time) Override {
 	var s storedParts
 	for _, o := range p {
 		s.Parts = append(s.Parts, o.Encode())
-	}
-	if drains := live.withAdmin(AdminDrain); sum.Admin == AdminMaintenance && len(drains) > 0 {
-		s.Drain = new(drains.longest()).Encode()
 	}
 	data, _ := json.Marshal(s) // Encode returns valid JSON
 	members, _ := DecodeOverride(Ref{}, data)

@@ -43,9 +43,6 @@ type Config struct {
 	// ready, for the queue's statistics. It acts for the caller in ctx. Only members know that time,
 	// because items do not store it.
 	WaitingTime func(ctx context.Context, queue string) (float64, error)
-	// OlderPeers, if set, reports whether a client's next request may reach a member of release 0.9.0,
-	// which looks for the holder of the name NAME/ only directly under NAME/.
-	OlderPeers func(context.Context) bool
 }
 
 // API serves the recipes. See the package comment.

@@ -22,9 +22,6 @@ import (
 func (c *call) lock(ctx context.Context) error {
 	return c.grant(ctx, func(s *sdk.Session) (acquired, error) {
 		prefix, lane := waitqueue.Locate(c.q.PathValue("name"))
-		if lane != "" && c.cfg.OlderPeers != nil && c.cfg.OlderPeers(ctx) {
-			lane = ""
-		}
 		place, err := await(ctx, c, func(ctx context.Context, wait bool) (*waitqueue.Waiter, error) {
 			enter := waitqueue.EnterIfEmpty
 			if wait {

@@ -1,14 +1,10 @@
 package httpapi_test
 
 import (
-	"context"
-	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/must"
-	"github.com/musterhq/muster/recipes/httpapi"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -41,7 +37,6 @@ func TestEtcdsClientsSeeAHolderWithATrailingSlash(t *testing.T) {
 	}
 }
 
-// Release 0.9.0 also stores the holder of the name jobs/ under jobs/.
 func TestANameWithATrailingSlashSharesTheLockOfThePlainName(t *testing.T) {
 	r := newRig(t)
 	held := r.want(200, "POST locks/jobs")
@@ -52,17 +47,4 @@ func TestANameWithATrailingSlashSharesTheLockOfThePlainName(t *testing.T) {
 	r.want(200, "POST locks/jobs%2F/renew?lease="+held.Lease)
 	r.want(204, "DELETE locks/jobs%2F?lease="+held.Lease)
 	r.want(204, "DELETE locks/jobs%2F?lease="+(<-next).Lease)
-}
-
-func TestAHolderStaysWhereAnOlderMemberCanRenewIt(t *testing.T) {
-	var mixed atomic.Bool
-	r := newRig(t, func(c *httpapi.Config) { c.OlderPeers = func(context.Context) bool { return mixed.Load() } })
-	mixed.Store(true)
-	held := r.want(200, "POST locks/jobs%2F")
-	equal(t, "the key is where 0.9.0 looks", strings.HasPrefix(held.Key, "jobs/"+held.Lease+"-"), true)
-
-	mixed.Store(false)
-	r.want(409, "POST locks/jobs%2F?wait=0")
-	r.want(204, "DELETE locks/jobs%2F?lease="+held.Lease)
-	equal(t, "the key is where etcdctl looks", strings.HasPrefix(r.want(200, "POST locks/jobs%2F").Key, "jobs//"), true)
 }

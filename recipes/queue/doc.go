@@ -23,8 +23,7 @@
 // to the store in a transaction with [Item.Guard].
 //
 // No item is claimed between the return of Pause and the call of [Queue.Unpause], although one that
-// was claimed just before may still be on its way to its worker. Consumers and members of release
-// 0.9.0 ignore a pause.
+// was claimed just before may still be on its way to its worker.
 //
 // A delayed item is never delivered early. Delays use the server's lease clock, not the clients'
 // clocks. The item becomes ready within about two seconds after it is due, and no sooner than the

@@ -44,8 +44,7 @@
 // [Topic.Skip] moves a cursor past the message that blocks it, and [Topic.Seek] to any message or to
 // the end. [Topic.Trim] moves the cursors that are behind it. A running subscription follows a move
 // within a second. The move is marked in the cursor's value, so no save of an earlier delivery
-// undoes it. Clients of release 0.9.0 read that value, but see a move only when they start, and
-// their saves overwrite it.
+// undoes it.
 //
 // A subscription that does not name the cursor does not follow its moves. After a seek, it can save
 // only messages published since, and none if it resumed a subscription that named the cursor.

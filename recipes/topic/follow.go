@@ -76,8 +76,8 @@ func (f *follower) watchUntilBusy(ctx context.Context, t *Topic, name string, re
 	return 0, context.Cause(ctx)
 }
 
-// observe notes a value of the cursor. One without a mark is never a move: the cursor was deleted,
-// or saved by a client of release 0.9.0.
+// observe notes a value of the cursor. One without a mark is never a move: the cursor was deleted
+// or overwritten.
 func (f *follower) observe(v cursorvalue.Value) {
 	if v.At == 0 || v.Mark == f.latest.Load().Mark {
 		return

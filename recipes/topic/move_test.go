@@ -251,7 +251,7 @@ func TestTrimMovesOnlyCursors(t *testing.T) {
 }
 
 func TestAFailureIsRecordedInTheCursor(t *testing.T) {
-	run(t, "until the message is handled, in a form that release 0.9.0 reads", func(r *rig) {
+	run(t, "until the message is handled, after the position", func(r *rig) {
 		r.publish("ab")
 		began := time.Now()
 		p := consume(r.T, r.mine, "c", func(_ context.Context, m topic.Message) error {

@@ -100,9 +100,6 @@ func (t *Topic) findTrimmed(ctx context.Context, limit int64) (location, error) 
 	if err == nil && oldest.Seq > limit {
 		return t.findAfter(ctx, limit)
 	}
-	if oldest.Seq < oldest.last {
-		oldest.Revision++ // a subscriber of release 0.9.0 would get the messages of the previous one
-	}
 	return oldest, err
 }
 

@@ -3,7 +3,6 @@
 package template
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"log/slog"
@@ -148,9 +147,6 @@ func TestALargeServiceIsKeptAcrossStopsAndCrashes(t *testing.T) {
 			crashed[name] = must.Get(os.ReadFile(name))
 		}
 		r.stop()
-		if len(stateFiles(r.dir)) != 1 || !bytes.HasPrefix(must.Get(os.ReadFile(path)), []byte(`{"version":1,`)) {
-			r.Errorf("a stop left %q, which the previous release cannot read", stateFiles(r.dir))
-		}
 
 		for i := range 20 {
 			r.put(refOf("web"+string(rune('a'+i))).HealthKey(), `{"status":"CRITICAL"}`)

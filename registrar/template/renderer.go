@@ -136,10 +136,7 @@ func (r *Renderer) start(ctx context.Context, jobs []job) error {
 func retireAll(ctx context.Context, workers iter.Seq[*worker]) {
 	var retiring sync.WaitGroup
 	for w := range workers {
-		retiring.Go(func() {
-			w.retire(ctx)
-			w.state.consolidate()
-		})
+		retiring.Go(func() { w.retire(ctx) })
 	}
 	retiring.Wait()
 }

@@ -151,14 +151,5 @@ func (m *fileState) save() {
 	}
 }
 
-// consolidate leaves the state in a single file of the first version, which a downgraded agent can
-// read too.
-func (m *fileState) consolidate() {
-	if m.base.saved != "" {
-		m.encoded = &encodedResults{}
-		m.save()
-	}
-}
-
 // otherHistory reports whether two history IDs are both known and differ.
 func otherHistory(a, b string) bool { return a != "" && b != "" && a != b }

@@ -231,13 +231,7 @@ export class Client {
     if (port && typeof port === 'object') throw new TypeError("lookup has no options: pass a port's name, as in 'http'")
     const path = `/v1/services/${quote(service)}`
     const lookup = port ? `${path}?port=${quote(port)}` : path
-    const ask = async () => {
-      const found = await this.request('GET', lookup).catch((error) => {
-        if (error.status !== 400 || !port) throw error
-        return this.request('GET', path) // a server of 0.9 cannot filter by port
-      })
-      this.#found.set(lookup, found)
-    }
+    const ask = async () => this.#found.set(lookup, await this.request('GET', lookup))
     if (!this.#found.has(lookup)) await this.#retry(ask, 2 * TIMEOUT)
     else {
       // A late answer serves the next lookup.
@@ -1113,7 +1107,7 @@ class Registration {
     void this.internals.hold(path, this.presence.signal)
   }
 
-  /** Makes one attempt. If it fails, as at a server of 0.9, close deregisters before it waits. */
+  /** Makes one attempt. If it fails, close deregisters before it waits. */
   drain() {
     const attempt = async () => {
       const deadline = now() + STALE_AFTER
@@ -1279,7 +1273,7 @@ class ConfigReader {
     this.mayExit = step > 0 && Boolean(offer?.exits)
     await this.select(offered, stored)
     const errors = { refusal: this.rejected.get(offered.id), error: this.rejected.get(stored.id) }
-    this.report = { ...this.identity, using: this.inUse.revision, step, successor: true, ...errors, instances: ownInstances() }
+    this.report = { ...this.identity, using: this.inUse.revision, step, ...errors, instances: ownInstances() }
     const report = encode(JSON.stringify(this.report))
     if (own?.value !== report || own.lease !== this.lease) await this.write(report, own?.mod_revision)
     return BigInt(header.revision)

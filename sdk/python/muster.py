@@ -247,12 +247,7 @@ class Client:
         lookup = f"{path}?port={_quote(port)}" if port else path
 
         def ask() -> None:
-            try:
-                self._found[lookup] = self.request("GET", lookup)
-            except Error as error:
-                if error.status != 400 or not port:
-                    raise
-                self._found[lookup] = self.request("GET", path)  # a server of 0.9 cannot filter by port
+            self._found[lookup] = self.request("GET", lookup)
 
         if lookup not in self._found:
             self._retry(ask, 2 * TIMEOUT)
@@ -1110,7 +1105,7 @@ class _Registration:
         self.presence = _Presence(self.client, path) if path else None
 
     def drain(self) -> None:
-        """Makes one attempt. If it fails, as at a server of 0.9, close deregisters before it waits."""
+        """Makes one attempt. If it fails, close deregisters before it waits."""
         with self.draining, contextlib.suppress(Error):
             first, self.leaving, deadline = not self.leaving, True, time.monotonic() + STALE_AFTER
             if not first or self.failed or self.client._late_release.is_alive():
@@ -1406,7 +1401,7 @@ class _ConfigReader:
             _ExitSpy.install()
         self.select(offered, stored)
         errors = {name: self.rejected[v] for name, v in (("refusal", offered), ("error", stored)) if v in self.rejected}
-        self.report = {**self.identity, "using": self.in_use.revision, "step": step, "successor": True, **errors}
+        self.report = {**self.identity, "using": self.in_use.revision, "step": step, **errors}
         if instances := _own_instances():
             self.report["instances"] = instances
         report = _encode(json.dumps(self.report))

@@ -53,7 +53,8 @@ type reply struct {
 	MissedWrites bool `json:"missed_writes,omitempty"`
 	// QuorumFor is how long the member has had a quorum without a break. It accompanies Health.
 	QuorumFor time.Duration `json:"quorum_for,omitempty"`
-	// SlashLocks is set in every reply, except by release 0.9.0; see [OlderPeers].
+	// SlashLocks is always set. Without it, a member of release 0.10.0 puts the key of an HTTP holder
+	// of NAME/ where etcd's clients do not see it.
 	SlashLocks bool `json:"slash_locks,omitempty"`
 
 	err      error // set if the query failed

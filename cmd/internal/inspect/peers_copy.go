@@ -91,7 +91,7 @@ func (a *API) copyHistory(ctx context.Context) (err error) {
 	switch {
 	case log.Began().IsZero():
 		return nil
-	case !all || len(sources) < len(replies): // release 0.9.0 has no index until it is upgraded
+	case !all || len(sources) < len(replies): // a member could not list its files
 		return errNoSource
 	}
 	return err

@@ -82,10 +82,7 @@ func mountRecipes(cfg *server.Config) {
 		waitingTime := func(ctx context.Context, queue string) (float64, error) {
 			return inspect.WaitingTime(ctx, local.Insight(), queue)
 		}
-		api.Store(httpapi.New(ctx, httpapi.Config{
-			Client: client, Lasting: local.Lasting, WaitingTime: waitingTime,
-			OlderPeers: inspect.OlderPeers(local.Insight()),
-		}))
+		api.Store(httpapi.New(ctx, httpapi.Config{Client: client, Lasting: local.Lasting, WaitingTime: waitingTime}))
 		if err := serveRecipes(ctx, local, api.Load()); err != nil {
 			return errors.Join(err, client.Close())
 		}

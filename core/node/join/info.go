@@ -38,10 +38,6 @@ type Info struct {
 	Ran []uint64 `json:"ran,omitempty"`
 	// Admits is true if the responder accepts self-joining members; see node.Config.Admits.
 	Admits bool `json:"admits,omitempty"`
-	// Claims and Replaces are always true of a member. Joiners of 0.9.0 need them to claim an ID, and
-	// to replace a dead member at other URLs.
-	Claims   bool `json:"claims,omitempty"`
-	Replaces bool `json:"replaces,omitempty"`
 	// Heard is set by a leader. It lists the members that have not been silent for long enough to
 	// count as dead.
 	Heard []uint64 `json:"heard,omitempty"`

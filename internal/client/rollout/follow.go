@@ -187,7 +187,7 @@ func (f *follower) readKey(ctx context.Context, timeout time.Duration, opts ...s
 // writeReport replaces the previous report if it differs. The comparison keeps a delayed write from
 // overwriting a later one.
 func (f *follower) writeReport(ctx context.Context, report configrecord.Report, previous sdk.KV) error {
-	report.Host, report.Program, report.Successor = f.Host, f.Program, true
+	report.Host, report.Program = f.Host, f.Program
 	data, lease := report.Encode(), f.lease.Load()
 	if bytes.Equal(data, previous.Value) && lease == previous.Lease {
 		return nil

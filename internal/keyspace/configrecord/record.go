@@ -169,8 +169,6 @@ type Report struct {
 	Error   string `json:"error,omitempty"`
 	// Wait is how many seconds the reader may deliberately delay a stored value.
 	Wait int32 `json:"wait,omitempty"`
-	// Successor is always true. Publishers of 0.9.0 admit no other reader out of turn.
-	Successor bool `json:"successor,omitempty"`
 	// Exited marks the final report of a reader that has exited normally.
 	Exited bool `json:"exited,omitempty"`
 }

@@ -1,8 +1,7 @@
 // Package cursorvalue defines the value of a topic's cursor, and how saves, moves and failures
 // change it. It does no I/O.
 //
-// A value is "SEQ REVISION". After a move or a failure, a JSON object follows, which readers of
-// release 0.9.0 ignore:
+// A value is "SEQ REVISION". After a move or a failure, a JSON object follows:
 //
 //	4 17                                            message 4 was saved
 //	4 17 {"v":1,"failure":{"seq":5,…}}              message 5 fails

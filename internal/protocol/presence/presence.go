@@ -76,14 +76,9 @@ func (h Hello) Message() *wrapperspb.BytesValue {
 			flags |= flag
 		}
 	}
-	// A member of release 0.9.0 counts every broken connection. Port 0 makes it see a proxy instead.
-	firstPort := h.Port
-	if h.Relayed || flags == flagProgram {
-		firstPort = 0
-	}
 
 	b := binary.BigEndian.AppendUint64(nil, uint64(h.Lease))
-	b = binary.BigEndian.AppendUint16(b, firstPort)
+	b = binary.BigEndian.AppendUint16(b, h.Port)
 	if flags != 0 {
 		b = append(b, 1)
 	}

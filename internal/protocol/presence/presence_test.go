@@ -79,13 +79,12 @@ func TestKeepBacksOffOnlyFromRefusals(t *testing.T) {
 
 func TestEachHelloExtendsAnAgents(t *testing.T) {
 	const agent = "\x00\x00\x00\x00\x00\x00\x00\x07" + "\x01\x02"
-	const portless = "\x00\x00\x00\x00\x00\x00\x00\x07" + "\x00\x00" // an older member sees a proxy
 	for message, want := range map[string]Hello{
-		agent:                         {Lease: 7, Port: 258},
-		agent + "\x01":                {Lease: 7, Port: 258, Registrar: true},
-		agent + "\x01\x03\x01\x02":    {Lease: 7, Port: 258, Registrar: true, Program: true},
-		portless + "\x01\x02\x01\x02": {Lease: 7, Port: 258, Program: true},
-		portless + "\x01\x05\x01\x02": {Lease: 7, Port: 258, Registrar: true, Relayed: true},
+		agent:                      {Lease: 7, Port: 258},
+		agent + "\x01":             {Lease: 7, Port: 258, Registrar: true},
+		agent + "\x01\x03\x01\x02": {Lease: 7, Port: 258, Registrar: true, Program: true},
+		agent + "\x01\x02\x01\x02": {Lease: 7, Port: 258, Program: true},
+		agent + "\x01\x05\x01\x02": {Lease: 7, Port: 258, Registrar: true, Relayed: true},
 	} {
 		if got := string(want.Message().GetValue()); got != message {
 			t.Errorf("%+v is sent as %q, want %q", want, got, message)
@@ -97,6 +96,11 @@ func TestEachHelloExtendsAnAgents(t *testing.T) {
 		}
 	}
 
+	// Release 0.10.0 sends 0 in place of the first port.
+	got, err := parseHello([]byte(agent[:8] + "\x00\x00" + "\x01\x02\x01\x02"))
+	if want := (Hello{Lease: 7, Port: 258, Program: true}); err != nil || got != want {
+		t.Errorf("without the first port: got %+v, %v, want %+v", got, err, want)
+	}
 	if _, err := parseHello([]byte(agent[1:])); err == nil {
 		t.Error("a short message was accepted")
 	}

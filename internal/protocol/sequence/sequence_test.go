@@ -51,7 +51,7 @@ func TestOnlyTailsAreParsed(t *testing.T) {
 	}
 }
 
-// Release 0.9.0 reads and writes tails with encoding/json.
+// Release 0.9.0 and earlier wrote tails with encoding/json.
 func FuzzTailsAgreeWithEncodingJSON(f *testing.F) {
 	for _, text := range slices.Concat(tails, otherValues) {
 		f.Add([]byte(text))

@@ -16,7 +16,7 @@ const (
 )
 
 // Held describes the plain keys whose local value the link keeps, because the source's may be
-// older. Release 0.9.0 holds no keys, and drops this record when it rewrites a cursor.
+// older. The cursors that release 0.9.0 and earlier wrote lack it.
 type Held struct {
 	Version int `json:"v"`
 	Count   int `json:"count,omitempty"`

@@ -4,9 +4,6 @@ import (
 	"errors"
 	"testing"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/protobuf/types/known/emptypb"
-
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/sdk"
@@ -70,13 +67,4 @@ func TestAClosingProxyEndsAnIdleStreamOfAppends(t *testing.T) {
 	r.proxy.stop()
 	_, err := s.Recv()
 	r.wantError("the end", err, errStopping)
-}
-
-// Publishers of release 0.9.0 use their inbox after this error.
-func TestTheRemovedPublisherServiceIsUnimplemented(t *testing.T) {
-	r := newRig(t)
-	for name, at := range map[string]stubs{"the member": r.direct, "the proxy": r.through} {
-		s := must.Get(at.conn.NewStream(r.ctx, bidiStream, "/musterpb.Publisher/Publish"))
-		r.wantCode(name, s.RecvMsg(new(emptypb.Empty)), codes.Unimplemented)
-	}
 }

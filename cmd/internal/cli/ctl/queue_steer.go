@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -140,8 +139,7 @@ func queuePauseCommand(g *globals) *cobra.Command {
 items finish, and workers wait. Repeating the command replaces the author and the reason.
 
 The pause appears in 'queue list', 'queue stats' and 'muster ctl history', and after an hour in
-'muster ctl doctor'. Workers, agents and members of release 0.9.0 ignore it. If the cluster may have
-such a member, the command stores the pause and then fails. It cannot detect such workers or agents.`,
+'muster ctl doctor'.`,
 		Example: `  muster ctl queue pause mail --reason "the provider is down"`,
 		RunE: g.runPrinting(pauseResult{}, func(ctx context.Context, v *invocation, args []string) error {
 			if len(args) != 1 {
@@ -158,9 +156,6 @@ such a member, the command stores the pause and then fails. It cannot detect suc
 					case err != nil:
 						return err
 					}
-					if err := v.checkPauseSupport(ctx); err != nil {
-						return err
-					}
 					v.noteRunningWork(ctx, q)
 					return v.print(pauseResult{Queue: args[0], Paused: true, Changed: true})
 				})
@@ -169,50 +164,6 @@ such a member, the command stores the pause and then fails. It cannot detect suc
 	}
 	author.addAuthorFlags(cmd.Flags())
 	return cmd
-}
-
-// pauseLevel is the first feature level whose members all obey a pause.
-const pauseLevel = 6
-
-// featureLevels holds a subset of the fields of /v1/inspect/overview. Release 0.9.0 omits the levels.
-type featureLevels struct {
-	Level   int `json:"feature_level"`
-	Members []struct {
-		Name      string `json:"name"`
-		Supported int    `json:"supported_level"`
-	} `json:"members"`
-}
-
-// mayLack returns the names of the members that are not known to support the level.
-func (f featureLevels) mayLack(level int) (names []string) {
-	for _, m := range f.Members {
-		if max(f.Level, m.Supported) < level {
-			names = append(names, m.Name)
-		}
-	}
-	return names
-}
-
-// checkPauseSupport returns an error if a member may ignore pauses. Servers without an overview pass,
-// because etcd assigns no items.
-func (v *invocation) checkPauseSupport(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, v.g.commandTimeout)
-	defer cancel()
-	var levels featureLevels
-	if in, err := v.inspector(ctx); err == nil {
-		_ = in.get(ctx, "overview", nil, &levels) // after an error, levels is empty
-	}
-
-	names := levels.mayLack(pauseLevel)
-	if len(names) == 0 {
-		return nil
-	}
-	return &failure{
-		code: exitError,
-		text: "the pause is stored, but items may still be delivered: members of release 0.9.0 ignore it, " +
-			"and these may run that release: " + strings.Join(names, ", "),
-		hint: "finish the upgrade, or stop the queue's workers; 'queue resume' removes the pause",
-	}
 }
 
 // noteRunningWork says what a pause has not stopped, or that the queue's name may be mistyped.

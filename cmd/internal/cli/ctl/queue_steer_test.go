@@ -125,18 +125,3 @@ func TestAQueueIsSteeredFromTheShell(t *testing.T) {
 		}
 	})
 }
-
-func TestAPauseIsInDoubtOnlyIfAMemberMayBeOld(t *testing.T) {
-	for overview, want := range map[string]string{
-		`{"members":[{"name":"a"}]}`: "a",
-		`{"feature_level":5,"members":[{"name":"a","supported_level":6},{"name":"b","supported_level":5}]}`: "b",
-		`{"feature_level":5,"members":[{"name":"held","supported_level":6}]}`:                               "",
-		`{"feature_level":6,"members":[{"name":"down"}]}`:                                                   "",
-	} {
-		var levels featureLevels
-		must.Do(t, json.Unmarshal([]byte(overview), &levels))
-		if got := strings.Join(levels.mayLack(pauseLevel), " "); got != want {
-			t.Errorf("%s: got %q, want %q", overview, got, want)
-		}
-	}
-}

@@ -78,7 +78,7 @@ func (v *invocation) confirmedRevision(ctx context.Context, client *sdk.Client, 
 	return 0, unconfirmedError{err}
 }
 
-// probeLearner has a learner of etcd or of release 0.9.0 confirm its data, which those do only over HTTP.
+// probeLearner has a learner of etcd confirm its data, which it does only over HTTP.
 func (v *invocation) probeLearner(ctx context.Context, endpoint string) error {
 	config, err := v.g.tlsConfig()
 	if err != nil {

@@ -82,9 +82,6 @@ func TestScriptsTryAnOfferAsSuccessorsUntilItFails(t *testing.T) {
 		r.launch()
 		r.awaitReport(stored, 0)
 		own := r.reports()[0]
-		if report, _ := configrecord.ParseReport(own.Value); !report.Successor {
-			r.Errorf("the report %s does not declare support for successors", own.Value)
-		}
 
 		outOfTurn := func(o *configrecord.Offer) { o.Admit, o.Ask, o.Successors = 0, 0, []int64{own.CreateRevision} }
 		offered := r.offer("2", outOfTurn)

@@ -116,7 +116,7 @@ func StartStableCluster(t *testing.T, n int, args ...string) *Cluster {
 	return StartCluster(t, n, append(slices.Clone(SlowElectionFlags), args...)...)
 }
 
-// LowHold is a level at which release 0.9.0 can be held, and this release cannot.
+// LowHold is the highest level at which a cluster cannot be held.
 const LowHold = int(machine.Floor) - 1
 
 // HoldAt returns the variable that holds the feature level.

@@ -21,8 +21,6 @@ type PublishLoad struct {
 	Name string
 	Out  *program.Output
 	stop func()
-	// MayStarve is set while the load makes conditional writes, and others use the append command.
-	MayStarve bool
 }
 
 // StartPublishLoad publishes from goroutines of this process until the test ends.
@@ -39,13 +37,10 @@ func StartPublishLoad(t *testing.T, name string, goroutines int, client *sdk.Cli
 	return l
 }
 
-// ReleasedLoad names the load that is built with the last release's packages.
-const ReleasedLoad = "released"
-
 // StartReleasedLoad publishes with binary, which is testdata/publisher built against the last
 // release.
 func StartReleasedLoad(t *testing.T, binary string, endpoints ...string) *PublishLoad {
-	l := &PublishLoad{Name: ReleasedLoad, Out: program.NewOutput()}
+	l := &PublishLoad{Name: "released", Out: program.NewOutput()}
 	p := Start(t, l.Out, "", nil, binary, append([]string{l.Name}, endpoints...)...)
 	l.stop = func() {
 		p.Signal(t, syscall.SIGTERM)
@@ -54,11 +49,10 @@ func StartReleasedLoad(t *testing.T, binary string, endpoints ...string) *Publis
 	return l
 }
 
-// AwaitPublications waits until each load that cannot starve has had more calls acknowledged.
+// AwaitPublications waits until each load has had more calls acknowledged.
 func AwaitPublications(t *testing.T, loads []*PublishLoad) {
 	t.Helper()
-	fed := slices.DeleteFunc(slices.Clone(loads), func(l *PublishLoad) bool { return l.MayStarve })
-	AwaitResults(t, fed, pubload.Published)
+	AwaitResults(t, loads, pubload.Published)
 }
 
 // AwaitResults waits until five more calls of each load have had the given result.
@@ -83,16 +77,7 @@ type RestorePeriod struct{ From, To int64 }
 // those of an abandoned call together or not at all. It returns the number of calls with each result.
 func CheckPublications(t *testing.T, c *sdk.Client, loads []*PublishLoad, restores []RestorePeriod) map[string]int {
 	t.Helper()
-	var starved []*PublishLoad
 	for _, l := range loads {
-		if l.MayStarve {
-			starved = append(starved, l)
-		} else {
-			l.stop()
-		}
-	}
-	AwaitResults(t, starved, pubload.Published) // they recover once the topic is quiet
-	for _, l := range starved {
 		l.stop()
 	}
 
@@ -123,10 +108,10 @@ func CheckPublications(t *testing.T, c *sdk.Client, loads []*PublishLoad, restor
 			for i := range messages {
 				got = append(got, found[pubload.Value(call, i)]...)
 			}
-			if result == pubload.Unresolved && l.Name != ReleasedLoad {
+			if result == pubload.Unresolved {
 				t.Fatalf("this call did not determine its outcome: %s", line)
 			}
-			if (result == pubload.Abandoned || result == pubload.Unresolved) && len(got) > 0 {
+			if result == pubload.Abandoned && len(got) > 0 {
 				last = got[len(got)-1]
 			}
 			for seq := last - messages + 1; last > 0 && seq <= last; seq++ {

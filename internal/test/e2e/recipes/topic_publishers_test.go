@@ -138,8 +138,7 @@ func TestPublishersUnderFaults(t *testing.T) {
 	}
 
 	if *recipesFor > 0 {
-		earlier := harness.StartReleasedLoad(t, released, s.Endpoints()...)
-		s.loads = append(s.loads, earlier)
+		s.loads = append(s.loads, harness.StartReleasedLoad(t, released, s.Endpoints()...))
 		faults = append(faults, s.freezeLeader, s.freezeMember)
 		switchRelease := func() {
 			m := s.anyMember()
@@ -147,7 +146,6 @@ func TestPublishersUnderFaults(t *testing.T) {
 			s.kill(m)
 		}
 		s.inject(*recipesFor/3, append([]func(){switchRelease}, faults...)...)
-		earlier.MayStarve = true
 		for _, m := range s.Members {
 			m.Program, m.Env = harness.Muster, nil
 			s.kill(m)
@@ -161,7 +159,7 @@ func TestPublishersUnderFaults(t *testing.T) {
 }
 
 // TestReleasedPublishersOnABusyTopic reports how many calls a publisher of the last release completes
-// beside programs that publish without a pause. It may starve, but must stay correct and recover.
+// beside programs that publish without a pause. It must stay correct.
 func TestReleasedPublishersOnABusyTopic(t *testing.T) {
 	if *recipesFor == 0 {
 		t.Skip("run by make recipes-chaos")

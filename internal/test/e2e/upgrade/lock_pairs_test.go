@@ -19,9 +19,6 @@ import (
 type contender struct {
 	name    string
 	acquire acquireFunc
-	// If a name ends in a slash, a client of etcd does not wait for a holder that trims the slash, as
-	// HTTP does beside a member of release 0.9.0.
-	etcd, trims bool
 }
 
 // checkLockPairs makes each kind of client wait for each other kind. old is the last release's
@@ -41,9 +38,9 @@ func checkLockPairs(t *testing.T, old string) {
 		{name: "ctl", acquire: acquireByCommand(harness.Muster, "ctl", endpoint)},
 		{name: "a member's service", acquire: acquireByService(etcd)},
 		{name: "an agent's service", acquire: acquireByService(harness.Connect(t, agent.Etcd))},
-		{name: "HTTP", acquire: acquireOverHTTP(member.URL(member.Client)), trims: true},
-		{name: "etcd's Go client", acquire: acquireWithEtcd(etcd), etcd: true},
-		{name: "etcdctl", acquire: acquireByCommand(prereq.Program(t, "etcdctl"), endpoint), etcd: true},
+		{name: "HTTP", acquire: acquireOverHTTP(member.URL(member.Client))},
+		{name: "etcd's Go client", acquire: acquireWithEtcd(etcd)},
+		{name: "etcdctl", acquire: acquireByCommand(prereq.Program(t, "etcdctl"), endpoint)},
 		{name: "the released ctl", acquire: acquireByCommand(old, "ctl", endpoint)},
 		{name: "the released service", acquire: acquireByService(harness.Connect(t, oldMember.Client))},
 	}
@@ -97,9 +94,8 @@ func takeTurns(t *testing.T, cl *clientv3.Client, observer *election.Observer, c
 			release, err = next.acquire(ctx, c)
 		}()
 		awaitKeys(2)
-		want := strings.HasSuffix(c.name, "/") && holder.trims && next.etcd
-		if got := overlaps(acquired, want); got != want {
-			t.Errorf("%s, then %s: both hold = %v, want %v", holder.name, next.name, got, want)
+		if overlaps(acquired) {
+			t.Errorf("%s, then %s: both hold", holder.name, next.name)
 		}
 		if err := releaseHolder(); err != nil {
 			t.Fatalf("%s: %v", holder.name, err)
@@ -116,15 +112,11 @@ func takeTurns(t *testing.T, cl *clientv3.Client, observer *election.Observer, c
 }
 
 // overlaps reports whether a client that has written its key acquires the lock without its turn.
-func overlaps(acquired <-chan struct{}, expected bool) bool {
-	timeout := 25 * time.Millisecond
-	if expected {
-		timeout = harness.WaitTimeout
-	}
+func overlaps(acquired <-chan struct{}) bool {
 	select {
 	case <-acquired:
 		return true
-	case <-time.After(timeout):
+	case <-time.After(25 * time.Millisecond):
 		return false
 	}
 }

@@ -29,13 +29,9 @@ func TestAnHTTPHolderOfANameWithASlashMovesBetweenReleases(t *testing.T) {
 		harness.MustRequest(t, "", http.MethodDelete, second.Client+path+"?lease="+hold.Lease, "")
 		return hold.Key
 	}
-	holdAcross(upgraded, old)
-	holdAcross(old, upgraded)
-
-	old.Program = harness.Muster
-	restartWith(t, old)
-	harness.Put(t, harness.Connect(t, upgraded.Client), "quorum", "is back")
-	if key := holdAcross(upgraded, old); !strings.HasPrefix(key, "jobs//") {
-		t.Errorf("after the upgrade, the holder's key is %s, want one under jobs//, where etcdctl waits", key)
+	for _, key := range []string{holdAcross(upgraded, old), holdAcross(old, upgraded)} {
+		if !strings.HasPrefix(key, "jobs//") {
+			t.Errorf("the holder's key is %s, want one under jobs//, where etcdctl waits", key)
+		}
 	}
 }

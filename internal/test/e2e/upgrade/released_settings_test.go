@@ -126,7 +126,7 @@ func (s *secureSite) openRollout(release string) {
 	if !offer.ValidFor(stored.Header.ClusterId, stored.Kvs[0].ModRevision) || string(offer.Value) != "2" {
 		s.Errorf("the offer: got %+v", offer)
 	}
-	if report := s.readReport(cl, rev); report.Using != offer.ID || report.Successor != hasSuccessors(release) {
+	if report := s.readReport(cl, rev); report.Using != offer.ID {
 		s.Errorf("the report: got %+v, want one that uses revision %d", report, offer.ID)
 	}
 	if hasAuditors(release) {

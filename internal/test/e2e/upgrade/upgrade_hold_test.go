@@ -3,13 +3,8 @@ package upgrade
 import (
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 	"testing"
-	"time"
-
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
@@ -69,46 +64,6 @@ func TestANewClusterRefusesAHoldBelowTheFloorAndReportsOthers(t *testing.T) {
 			t.Errorf("with the hold %d, doctor says:\n%s", step.hold, out)
 		}
 		m.Stop(t)
-	}
-}
-
-func TestAClusterThatIsHeldBelowTheFloorSurvivesItsFirstUpgradedMember(t *testing.T) {
-	slot.Parallel(t)
-	old, c := prereq.LastReleaseBinary(t), harness.NewCluster(t, 3, "--unsafe-no-fsync")
-	for _, m := range c.Members {
-		m.Program, m.Env = old, []string{harness.HoldAt(harness.LowHold)}
-	}
-	c.StartAll(t)
-	m1, m2, m3 := c.Members[0], c.Members[1], c.Members[2]
-	cl := harness.Connect(t, m2.Client, m3.Client)
-	c.MakeLeader(t, cl, m2)
-	harness.Put(t, cl, "k", "held")
-
-	m1.Stop(t)
-	m1.Program, m1.Env = harness.Muster, nil
-	m1.Launch(t)
-	m1.Await(t, harness.WaitTimeout, "this member serves no clients")
-	args := []string{"ctl", "--endpoints", m1.Client, "--command-timeout=1s", "get", "k"}
-	if r := harness.RunProgram(t, nil, "", harness.Muster, args...); r.Code == 0 {
-		t.Fatalf("the upgraded member serves at level %d: %s", harness.LowHold, r.Stdout)
-	}
-	list := harness.Must[*clientv3.MemberListResponse](t)(cl.MemberList(t.Context())).Members
-	i := slices.IndexFunc(list, func(m *pb.Member) bool { return m.Name == m1.Name })
-	// The call fails if it misses the moment in which m1 leads.
-	_, _ = harness.Connect(t, m2.Client).MoveLeader(harness.Within(t, time.Second), list[i].ID)
-	m1.Await(t, harness.WaitTimeout, "transferring leadership to a member that keeps the feature level too low")
-	harness.Eventually(t, "the held members serve", func() bool {
-		return harness.ErrorOf(cl.Put(harness.Within(t, harness.WaitTimeout), "k", "served")) == nil
-	})
-
-	for _, m := range []*harness.Member{m2, m3} {
-		restartWith(t, m)
-	}
-	m1.AwaitReady(t)
-	awaitLevel(t, harness.Metric(t, m2, "muster_server_feature_level"), c.Members...)
-	kvs := harness.Get(t, harness.Connect(t, m1.Client), "k").Kvs
-	if len(kvs) != 1 || string(kvs[0].Value) != "served" {
-		t.Errorf("the upgraded member has %v", kvs)
 	}
 }
 

@@ -120,7 +120,8 @@ func startUpgrade(t *testing.T, old, oldProgram string, n int) *upgrade {
 	u.dns = harness.FreePort(t)
 	u.clients = map[string]*harness.Process{
 		"registrar": harness.Start(t, program.NewOutput(), "", nil, u.old, "registrar", "run", "--endpoints", endpoints,
-			"--node=h1", "--name=web", "--addr=10.0.0.7", "--port=http=80", "--drain-delay=0s", "--", "sh", "-c", "exec tail --pid=$PPID -f /dev/null"),
+			"--node=h1", "--name=web", "--addr=10.0.0.7", "--port=http=80", "--check=exec:true", "--drain-delay=0s",
+			"--", "sh", "-c", "exec tail --pid=$PPID -f /dev/null"),
 		"dns": harness.Start(t, program.NewOutput(), "", nil, u.old, "dns", "--endpoints",
 			endpoints, "--listen", u.dns),
 		"lock": harness.Start(t, program.NewOutput(), "", nil, u.old, "ctl", "--endpoints", endpoints, "lock", "job"),
@@ -237,7 +238,6 @@ func (u *upgrade) change(t *testing.T, m *harness.Member, to string) {
 	m.Stop(t)
 	m.Program = to
 	m.Start(t)
-	u.markStarving()
 	u.awaitProgress(t)
 }
 

@@ -2,7 +2,6 @@ package upgrade
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
@@ -24,19 +23,6 @@ func (u *upgrade) startPublishers(t *testing.T) {
 		harness.StartPublishLoad(t, "direct", 2, harness.SDKClient(t, nil, u.Endpoints()...)))
 	for _, a := range u.agents {
 		u.publishers = append(u.publishers, harness.StartPublishLoad(t, a.node, 1, harness.SDKClient(t, nil, a.Etcd)))
-	}
-}
-
-// markStarving notes whether the level may rise. Publishers and agents of the earlier release cannot
-// use the append command, so the upgrade guide holds the level for their sake.
-func (u *upgrade) markStarving() {
-	if slices.ContainsFunc(u.Members, func(m *harness.Member) bool {
-		return m.Program != harness.Muster || m.Env != nil
-	}) {
-		return
-	}
-	for _, l := range u.publishers {
-		l.MayStarve = l.Name == harness.ReleasedLoad || l.Name == u.agents[1].node
 	}
 }
 

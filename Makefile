@@ -75,10 +75,12 @@ $(BIN)/etcdctl: $(wildcard internal/test/e2e/etcdctl/*)
 $(BIN)/testclock/muster:
 	$(GO) build -buildvcs=false -tags testclock -o $@ ./cmd/muster
 
+SOURCES = $$(git ls-files '*.go' ':!*.pb.go')
+
 lint: lint-format lint-go ## Check the formatting and layout of Go files, and run their linters
 
 lint-format:
-	@! $(TOOL) gofumpt -l $$(git ls-files '*.go') | sed 's/$$/ is not formatted: run `make format`/' | grep .
+	@! $(TOOL) gofumpt -l $(SOURCES) | sed 's/$$/ is not formatted: run `make format`/' | grep .
 	$(GO) run ./internal/testutil/layoutlint $(RELEASE)
 
 lint-go: lint-golangci lint-fix vet-laptops
@@ -91,7 +93,7 @@ lint-fix:
 
 format: ## Apply go fix and gofumpt
 	$(GO) fix $(PKGS)
-	$(TOOL) gofumpt -w $$(git ls-files '*.go')
+	$(TOOL) gofumpt -w $(SOURCES)
 
 lint-scripts: ## Run ShellCheck on the scripts in .ci and the packages; needs make deps FOR=ecosystem
 	shellcheck $$(git grep -lE '^#!.*sh$$|^# shellcheck shell' .ci deploy/dist/scripts)

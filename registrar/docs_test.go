@@ -40,15 +40,15 @@ func TestTheConfigurationPageIsTrueAndComplete(t *testing.T) {
 		if typ.Kind() != reflect.Struct {
 			return
 		}
-		for f := range typ.NumField() {
-			key, _, _ := strings.Cut(typ.Field(f).Tag.Get("yaml"), ",")
+		for field := range typ.Fields() {
+			key, _, _ := strings.Cut(field.Tag.Get("yaml"), ",")
 			if key == "" || key == "-" {
 				continue
 			}
 			if !regexp.MustCompile(`(?m)^[ -]*` + key + `:`).MatchString(example) {
 				t.Errorf("the page doesn't name %s%s", path, key)
 			}
-			walk(typ.Field(f).Type, path+key+".")
+			walk(field.Type, path+key+".")
 		}
 	}
 	walk(reflect.TypeFor[Config](), "")

@@ -81,7 +81,7 @@ type leaseFile struct {
 // state is zero if the file is absent, is damaged or has another owner. If the file was copied from
 // elsewhere, the state has no lease.
 func openLeaseFile(path, owner string, log *slog.Logger) (*leaseFile, leaseState, error) {
-	f := &leaseFile{File: statefile.File{Path: path, Loss: "the previous process's lease may remain until it expires", Log: log}}
+	f := &leaseFile{Path: path, Loss: "the previous process's lease may remain until it expires", Log: log}
 	if path == "" {
 		return f, leaseState{}, nil
 	}

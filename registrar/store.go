@@ -50,7 +50,7 @@ func (s clientStore) Deregister(ctx context.Context, cause removal.Cause, lease 
 }
 
 func (s clientStore) Register(ctx context.Context, lease int64, regs ...registry.Registration) (rev int64, err error) {
-	counted := &countingStore{Noted: registry.Noted{Store: s.client}}
+	counted := &countingStore{Store: s.client}
 	err = registry.New(registry.Config{Store: counted}).Register(ctx, lease, regs...)
 	if counted.txns == 1 {
 		rev = counted.Rev

@@ -15,7 +15,7 @@ import (
 )
 
 func compareBlockingCommand() *cobra.Command {
-	c := registryComparison{comparison: comparison{binaries: map[string]string{}, results: measurements{}}}
+	c := registryComparison{binaries: map[string]string{}, results: measurements{}}
 	var consul string
 	cmd := &cobra.Command{
 		Use:   "compare-blocking --consul PATH",

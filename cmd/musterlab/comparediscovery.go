@@ -35,7 +35,7 @@ type registryComparison struct {
 const kindConsul = "consul"
 
 func compareDiscoveryCommand() *cobra.Command {
-	c := registryComparison{comparison: comparison{binaries: map[string]string{}, results: measurements{}, mayFail: 0.01}}
+	c := registryComparison{binaries: map[string]string{}, results: measurements{}, mayFail: 0.01}
 	var consul string
 	cmd := &cobra.Command{
 		Use:   "compare-discovery --consul PATH",

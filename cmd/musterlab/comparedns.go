@@ -40,7 +40,7 @@ const dnsTarget = 0.15
 
 func compareDNSCommand() *cobra.Command {
 	// One percent of the queries may fail, because UDP can lose packets.
-	c := dnsComparison{comparison: comparison{binaries: map[string]string{}, results: measurements{}, mayFail: 0.01}}
+	c := dnsComparison{binaries: map[string]string{}, results: measurements{}, mayFail: 0.01}
 	var coredns string
 	cmd := &cobra.Command{
 		Use:   "compare-dns --coredns PATH",

@@ -14,7 +14,7 @@ import (
 func (r *Router) AuthorizeScrape(ctx context.Context, q *http.Request, needsCertificate bool) (context.Context, error) {
 	c := connOf(q)
 	if r.cfg.Authorizer.NeedsCaller(User) {
-		return r.authorize(q.WithContext(ctx), &mount{Route: Route{Access: User, Outage: httpx.LastKnownUsers}}, c)
+		return r.authorize(q.WithContext(ctx), &mount{Access: User, Outage: httpx.LastKnownUsers}, c)
 	}
 
 	secure := (q.TLS != nil && len(q.TLS.VerifiedChains) > 0) || (c != nil && c.Secure)

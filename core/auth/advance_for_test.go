@@ -16,7 +16,7 @@ func TestAnAuthenticationEndsOnlyWithItsOwnCredentials(t *testing.T) {
 	type request = pb.InternalRaftRequest
 	add := func(kind enroll.Kind, name, key, group string) auth.Change {
 		return auth.Change{Add: &enroll.Identity{
-			Kind: kind, Name: name, Key: enroll.Sum([]byte(key)), Rights: enroll.Rights{Group: group},
+			Kind: kind, Name: name, Key: enroll.Sum([]byte(key)), Group: group,
 		}}
 	}
 	s, local := auth.New(), enroll.LocalUser("h")

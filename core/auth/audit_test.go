@@ -52,7 +52,7 @@ func TestAmongIdentitiesOnlyClientsAreAuditors(t *testing.T) {
 	roles := []string{"review"}
 	for _, kind := range []enroll.Kind{enroll.Agent, enroll.Link, enroll.Client} {
 		user := enroll.User(kind, "a")
-		c.must(redemption(c.token(enroll.Grant{Kind: kind, Name: "a", Rights: enroll.Rights{Roles: roles}}), "a", user))
+		c.must(redemption(c.token(enroll.Grant{Kind: kind, Name: "a", Roles: roles}), "a", user))
 		if err := c.CheckAudit(user); (err == nil) != (kind == enroll.Client) {
 			t.Errorf("%s: %v", user, err)
 		}
@@ -64,7 +64,7 @@ func TestAmongIdentitiesOnlyClientsAreAuditors(t *testing.T) {
 
 	rights := enroll.Rights{Roles: roles, LocalRoles: roles}
 	c.must(auth.Change{Group: &enroll.GroupChange{Name: "fleet", Create: true, Grant: rights}})
-	c.must(redemption(c.token(enroll.Grant{Kind: enroll.Agent, Rights: enroll.Rights{Group: "fleet"}}), "h", "h"))
+	c.must(redemption(c.token(enroll.Grant{Kind: enroll.Agent, Group: "fleet"}), "h", "h"))
 	for _, user := range []string{enroll.User(enroll.Agent, "h"), enroll.LocalUser("h")} {
 		if len(c.User(user).GetRoles()) == 0 || c.CheckAudit(user) == nil {
 			t.Errorf("%s lacks its group's role, or is an auditor", user)

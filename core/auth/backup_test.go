@@ -58,7 +58,7 @@ func TestAmongIdentitiesOnlyClientsMayTakeBackups(t *testing.T) {
 	})
 	for _, kind := range []enroll.Kind{enroll.Agent, enroll.Link, enroll.Client} {
 		user := enroll.User(kind, "a")
-		c.must(redemption(c.token(enroll.Grant{Kind: kind, Name: "a", Rights: enroll.Rights{Roles: []string{auth.BackupRole}}}), "a", user))
+		c.must(redemption(c.token(enroll.Grant{Kind: kind, Name: "a", Roles: []string{auth.BackupRole}}), "a", user))
 		if err := c.CheckBackup(user); (err == nil) != (kind == enroll.Client) {
 			t.Errorf("%s: %v", user, err)
 		}

@@ -23,7 +23,7 @@ func TestTheAdviceForAnUnknownIdentityAsksForItsRights(t *testing.T) {
 
 func TestTheReplacementOfATokenHasNoWiderRights(t *testing.T) {
 	c := newCluster(t)
-	web := enroll.Grant{Kind: enroll.Agent, Rights: enroll.Rights{Services: []string{"default/web"}}}
+	web := enroll.Grant{Kind: enroll.Agent, Services: []string{"default/web"}}
 	const repeats, asks = "create --for agent --services default/web'", "create --for agent --group GROUP'"
 
 	spent, expired, revoked := c.token(web), c.token(web), c.token(web)

@@ -109,7 +109,9 @@ func (r *enrollmentRun) rollChange(d *dice) (c auth.Change) {
 	case "add":
 		c.Add = &enroll.Identity{Kind: kind, Name: name, Key: k, Rights: rollRights(d, kind), Number: 99, Revoked: 1}
 	case "report":
-		c.Report = &auth.Report{User: user, Key: k, Stored: enroll.Stored{Generation: roll[uint64](d, 1, 2, 3), NotAfter: roll[int64](d, 1, 2)}}
+		c.Report = &auth.Report{
+			User: user, Key: k, Generation: roll[uint64](d, 1, 2, 3), NotAfter: roll[int64](d, 1, 2),
+		}
 	default:
 		if c.RevokeToken = roll(d, id, ""); c.RevokeToken == "" {
 			t := trust(roll[uint64](d, 0, 1, 2, 3))
@@ -297,7 +299,7 @@ func FuzzChange(f *testing.F) {
 		redemption(g, "b", "2"),
 		{Add: &enroll.Identity{Kind: enroll.Client, Name: "c", Key: key("3")}},
 		{Revoke: "agent:a"},
-		{Report: &auth.Report{User: "agent:a", Key: key("1"), Stored: enroll.Stored{Generation: 1}}},
+		{Report: &auth.Report{User: "agent:a", Key: key("1"), Generation: 1}},
 		{SetTrust: &auth.TrustChange{Trust: trust(1)}},
 		{Group: &enroll.GroupChange{Name: "g", Create: true, Grant: enroll.Rights{LocalRoles: []string{"r"}}, Hosts: []string{"a"}, Token: g.ID}},
 		{Free: &auth.HostKey{User: "agent:a", Key: key("1")}},

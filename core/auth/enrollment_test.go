@@ -113,7 +113,7 @@ func TestOnlyAClientThatLosesItsKeyRaisesTheRevision(t *testing.T) {
 		c.must(auth.Change{SetTrust: &auth.TrustChange{Trust: trust(1)}})
 		g := c.token(enroll.Grant{Kind: kind, Name: "a", Uses: 2})
 		c.must(redemption(g, "a", "1"))
-		c.must(auth.Change{Report: &auth.Report{User: user, Key: key("1"), Stored: enroll.Stored{Generation: 1}}})
+		c.must(auth.Change{Report: &auth.Report{User: user, Key: key("1"), Generation: 1}})
 		if _, err := c.Access(auth.Root, want); err != nil {
 			t.Errorf("enrolling %s rejects a write in flight: %v", user, err)
 		}
@@ -130,7 +130,7 @@ func TestOnlyAClientThatLosesItsKeyRaisesTheRevision(t *testing.T) {
 
 func TestEnrollmentKeepsOthersCachedAccessButNotTheRevokedOnes(t *testing.T) {
 	c := newCluster(t)
-	g := c.token(enroll.Grant{Kind: enroll.Link, Uses: 9, Rights: enroll.Rights{Roles: []string{"r"}}})
+	g := c.token(enroll.Grant{Kind: enroll.Link, Uses: 9, Roles: []string{"r"}})
 	c.must(redemption(g, "a", "1"))
 	cached, old := c.access("link:a"), c.State
 	c.must(redemption(g, "b", "2"))
@@ -277,7 +277,7 @@ func TestARevokedNameNeedsATokenMadeForIt(t *testing.T) {
 func TestTheNewerTokenSetsTheRights(t *testing.T) {
 	c := newCluster(t)
 	named := func(roles ...string) enroll.Grant {
-		return c.token(enroll.Grant{Kind: enroll.Client, Name: "a", Rights: enroll.Rights{Roles: roles}})
+		return c.token(enroll.Grant{Kind: enroll.Client, Name: "a", Roles: roles})
 	}
 	c.must(redemption(named("r"), "a", "1"))
 	unused, wide, narrow := named(auth.Root), named(auth.Root), named("r")
@@ -291,14 +291,14 @@ func TestTheNewerTokenSetsTheRights(t *testing.T) {
 
 func TestAnOlderTokenCannotTakeTheName(t *testing.T) {
 	c := newCluster(t)
-	wide := c.token(enroll.Grant{Kind: enroll.Client, Name: "a", Rights: enroll.Rights{Roles: []string{auth.Root}}})
+	wide := c.token(enroll.Grant{Kind: enroll.Client, Name: "a", Roles: []string{auth.Root}})
 	c.must(redemption(c.token(enroll.Grant{Kind: enroll.Client, Name: "a"}), "a", "1"))
 	c.refuses(redemption(wide, "a", "2"), enroll.NameTaken, "--name a'")
 }
 
 func TestTheRemedyOmitsTheRightsOfARevokedToken(t *testing.T) {
 	c := newCluster(t)
-	wide := c.token(enroll.Grant{Kind: enroll.Client, Name: "a", Rights: enroll.Rights{Roles: []string{auth.Root}}})
+	wide := c.token(enroll.Grant{Kind: enroll.Client, Name: "a", Roles: []string{auth.Root}})
 	c.must(auth.Change{RevokeToken: wide.ID})
 	c.refuses(redemption(wide, "a", "1"), enroll.TokenRevoked, "--name a --role ROLE'")
 }
@@ -336,7 +336,7 @@ func TestOldRecordsArePrunedButNumbersAreNotReused(t *testing.T) {
 
 func TestALaterRoleOfTheSameNameIsNotInherited(t *testing.T) {
 	c := newCluster(t)
-	g := c.token(enroll.Grant{Kind: enroll.Client, Uses: 2, Rights: enroll.Rights{Roles: []string{"r"}}})
+	g := c.token(enroll.Grant{Kind: enroll.Client, Uses: 2, Roles: []string{"r"}})
 	c.must(redemption(g, "a", "1"))
 	c.manage(&pb.InternalRaftRequest{AuthRoleDelete: &pb.AuthRoleDeleteRequest{Role: "r"}})
 	c.manage(&pb.InternalRaftRequest{AuthRoleAdd: &pb.AuthRoleAddRequest{Name: "r"}})
@@ -360,8 +360,10 @@ func TestMalformedChangesAreRefused(t *testing.T) {
 	for i := range 257 {
 		many = append(many, fmt.Sprint("a/s", i))
 	}
-	c.refuses(auth.Change{Add: &enroll.Identity{Kind: enroll.Agent, Name: "a", Key: key("1"), Rights: enroll.Rights{Services: many}}}, enroll.Malformed, "257 services are too many")
-	c.refuses(auth.Change{Add: &enroll.Identity{Kind: enroll.Client, Name: "a", Key: key("1"), Rights: enroll.Rights{Roles: many}}}, enroll.Malformed, "257 roles are too many")
+	c.refuses(auth.Change{Add: &enroll.Identity{Kind: enroll.Agent, Name: "a", Key: key("1"), Services: many}},
+		enroll.Malformed, "257 services are too many")
+	c.refuses(auth.Change{Add: &enroll.Identity{Kind: enroll.Client, Name: "a", Key: key("1"), Roles: many}},
+		enroll.Malformed, "257 roles are too many")
 }
 
 // fillFields calls changed after it sets each field of v, at any depth, to a value other than zero.

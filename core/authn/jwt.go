@@ -149,7 +149,7 @@ func (s *signer) issue(user string, revision uint64, cert *manualcert.Validity) 
 	}
 	return jwt.NewWithClaims(s.method, claims{
 		User: user, Revision: revision, Certificate: cert,
-		RegisteredClaims: jwt.RegisteredClaims{ExpiresAt: jwt.NewNumericDate(expires)},
+		ExpiresAt: jwt.NewNumericDate(expires),
 	}).SignedString(s.sign)
 }
 

@@ -26,7 +26,7 @@ func NewPass(s *auth.State, c access.Caller) (*Pass, error) {
 	case s.AdvanceFor(c.User, c.Revision) != s.Revision:
 		return nil, auth.ErrOldRevision
 	}
-	return &Pass{session: session{user: c.User, password: string(s.User(c.User).Password), revision: s.Revision}}, nil
+	return &Pass{user: c.User, password: string(s.User(c.User).Password), revision: s.Revision}, nil
 }
 
 // encodedPass is the form in which members exchange a Pass.

@@ -341,7 +341,9 @@ func (c connection) Invoke(ctx context.Context, method string, in, out any, _ ..
 	if state := c.m.node.View().Auth; state.Enabled {
 		ctx = access.With(ctx, access.Caller{User: "root", Revision: state.Revision})
 	}
-	ctx = peer.NewContext(ctx, &peer.Peer{Addr: access.Addr{Addr: &net.TCPAddr{}, Conn: &access.Conn{Client: access.Client{Secure: c.secure}}}})
+	ctx = peer.NewContext(ctx, &peer.Peer{
+		Addr: access.Addr{Addr: &net.TCPAddr{}, Conn: &access.Conn{Secure: c.secure}},
+	})
 	for _, desc := range c.m.service.Methods {
 		if method == "/"+c.m.service.ServiceName+"/"+desc.MethodName {
 			decode := func(into any) error { proto.Merge(into.(proto.Message), in.(proto.Message)); return nil }

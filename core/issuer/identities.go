@@ -103,12 +103,12 @@ func (i *Issuer) AddClient(ctx context.Context, name string, roles []string, key
 	if err != nil {
 		return enroll.Response{}, err
 	}
-	id := &enroll.Identity{Kind: enroll.Client, Name: name, Key: enroll.Sum(der), Rights: enroll.Rights{Roles: sortedSet(roles)}}
+	id := &enroll.Identity{Kind: enroll.Client, Name: name, Key: enroll.Sum(der), Roles: sortedSet(roles)}
 	response, notAfter, err := i.issue(v, ring, id, key)
 	if err != nil {
 		return enroll.Response{}, err
 	}
-	report := &auth.Report{User: id.User(), Key: id.Key, Stored: enroll.Stored{Generation: response.Generation, NotAfter: notAfter.UnixNano()}}
+	report := &auth.Report{User: id.User(), Key: id.Key, Generation: response.Generation, NotAfter: notAfter.UnixNano()}
 	for _, c := range []*auth.Change{{Add: id}, {Report: report}} {
 		if err := i.propose(ctx, self, c); err != nil {
 			return enroll.Response{}, err

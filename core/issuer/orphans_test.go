@@ -198,7 +198,7 @@ func TestTheTokenOfARemovedMembersAdministratorIsRefusedBeforeTheNextPoll(t *tes
 	token := m.tokenBy("client:admin-on-m9", enroll.TokenRequest{Kind: enroll.Client, Uses: 1, Rights: rootRights})
 	// A member that has reported and is not in the cluster was removed.
 	id := m.node.View().Auth.Identity("member:m9")
-	report := &auth.Report{User: id.User(), Key: id.Key, Stored: enroll.Stored{Generation: 1, NotAfter: 1}}
+	report := &auth.Report{User: id.User(), Key: id.Key, Generation: 1, NotAfter: 1}
 	check(t, m.propose(soon(t), self, &auth.Change{Report: report}))
 
 	if r := m.send(must.Get(newKey()), redeeming(token, "shop")); r.Refusal == nil || !m.hasRevoked(token) {

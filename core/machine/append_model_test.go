@@ -49,7 +49,7 @@ type sequenceGen struct {
 }
 
 func newSequenceGen(rng *rand.Rand, s *spec.State, vandals bool) *sequenceGen {
-	return &sequenceGen{gen: gen{rng: rng, rev: s.Rev}, s: s, vandals: vandals}
+	return &sequenceGen{rng: rng, rev: s.Rev, s: s, vandals: vandals}
 }
 
 func (g *sequenceGen) value() []byte {

@@ -126,7 +126,7 @@ func TestAlarmsDoNotBlockEnrollment(t *testing.T) {
 		if r.put("k", "v", 0) == nil {
 			t.Fatalf("%v does not block a put", alarm)
 		}
-		report := auth.Change{Report: &auth.Report{User: "agent:a", Key: redeem("aa", "a").Redeem.Key, Stored: enroll.Stored{Generation: 1}}}
+		report := auth.Change{Report: &auth.Report{User: "agent:a", Key: redeem("aa", "a").Redeem.Key, Generation: 1}}
 		must.Do(
 			t, r.enrollment(report), r.enrollment(auth.Change{Revoke: "agent:a"}), r.enrollment(redeem("bb", "new")),
 		)

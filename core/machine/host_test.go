@@ -67,7 +67,7 @@ func (r *rig) request(user string, req proto.Message) error {
 }
 
 func agentIdentity(node string, services ...string) enroll.Identity {
-	return enroll.Identity{Kind: enroll.Agent, Name: node, Rights: enroll.Rights{Roles: []string{"all"}, Services: services}}
+	return enroll.Identity{Kind: enroll.Agent, Name: node, Roles: []string{"all"}, Services: services}
 }
 
 func (r *rig) hostLease(node string, serial uint64, reserved bool) int64 {

@@ -88,7 +88,7 @@ func TestTxnReadsAreBounded(t *testing.T) {
 
 func TestSmallReadsAfterALargeOneDoNotEnlargeTheResponseBuffer(t *testing.T) {
 	r := newRig(t, machine.Config{})
-	for _, key := range strings.Split("abcdefghi", "") {
+	for key := range strings.SplitSeq("abcdefghi", "") {
 		if err := r.put(key, strings.Repeat("v", 1<<20), 0); err != nil {
 			t.Fatal(err)
 		}

@@ -168,7 +168,7 @@ func playCountdowns(t *testing.T, h *modeltest.History) error {
 		var err error
 		switch op := s[0] % 16; {
 		case op < 3 && l == nil:
-			l = &countdown{Lease: lease.Lease{ID: id, TTL: 2 + int64(s[3]%5)}, look: noteEvery, registered: op > 0}
+			l = &countdown{ID: id, TTL: 2 + int64(s[3]%5), look: noteEvery, registered: op > 0}
 			h.Logf("%v: granted %+v", m.now, *l)
 			l.set(l.ttl())
 			m.leases[id] = l

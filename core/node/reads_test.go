@@ -31,10 +31,10 @@ func TestFollowerReadsWithSameIDBothComplete(t *testing.T) {
 func TestReadCompletesOnlyOnMatchingResponse(t *testing.T) {
 	var asked [][]byte
 	ended, id := map[uint64]error{}, uint64(0)
-	r := reads{readsConfig: readsConfig{
+	r := reads{
 		self: 7, nextID: func() uint64 { id++; return id }, canRequest: func() bool { return true },
 		readIndex: func(name []byte) { asked = append(asked, name) }, end: func(id uint64, err error) { ended[id] = err },
-	}}
+	}
 	want := func(what string, questions int, ends ...uint64) {
 		t.Helper()
 		if len(asked) != questions || !slices.Equal(slices.Sorted(maps.Keys(ended)), ends) {
@@ -68,10 +68,10 @@ func TestReadCompletesOnlyOnMatchingResponse(t *testing.T) {
 func TestLateAnswerConfirmsOnlyItsOwnBatch(t *testing.T) {
 	var asked [][]byte
 	ended, id := map[uint64]error{}, uint64(0)
-	r := reads{readsConfig: readsConfig{
+	r := reads{
 		nextID: func() uint64 { id++; return id }, canRequest: func() bool { return true },
 		readIndex: func(name []byte) { asked = append(asked, name) }, end: func(id uint64, err error) { ended[id] = err },
-	}}
+	}
 	answer := func(request int) {
 		r.confirm(raft.ReadState{Index: 1, RequestCtx: asked[request]})
 		r.release(1)

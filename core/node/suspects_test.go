@@ -226,7 +226,7 @@ func playSuspects(t *testing.T, h *modeltest.History) error {
 	f := &fleet{h: h, trio: newGroup(t, 3, func(c *StepperConfig) {
 		c.Suspects = SuspectConfig{
 			Below: []string{"instance/", "health/"}, Mark: "suspect/", Keep: keepTime,
-			Breaker: lease.Breaker{Share: 0.3, Least: 3, Owners: 2},
+			Share: 0.3, Least: 3, Owners: 2,
 		}
 	})}
 	for s, more := h.Next(); more; s, more = h.Next() {

@@ -141,7 +141,7 @@ func TestFirstScrapeHasEveryEtcdMetric(t *testing.T) {
 		body = w.Body.String()
 	}
 	have := strings.Split(body, "\n")
-	for _, line := range strings.Split(strings.TrimSpace(string(b)), "\n") {
+	for line := range strings.SplitSeq(strings.TrimSpace(string(b)), "\n") {
 		// core/api/v3rpc registers the grpc_server_* metrics.
 		if !strings.HasPrefix(line, "# TYPE grpc_server_") && !slices.Contains(have, line) {
 			t.Errorf("lacks %s", line)

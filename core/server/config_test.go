@@ -87,7 +87,7 @@ func TestLegacyNumericDataDirIsUsed(t *testing.T) {
 		{"name: 0123", "83.muster", []string{"--data-dir=new"}, "new"},
 	} {
 		t.Chdir(t.TempDir())
-		for _, dir := range strings.Fields(c.exist) {
+		for dir := range strings.FieldsSeq(c.exist) {
 			if err := os.Mkdir(dir, 0o700); err != nil {
 				t.Fatal(err)
 			}

@@ -43,10 +43,12 @@ func TestEnrolledMemberFollowsItsName(t *testing.T) {
 		},
 	} {
 		dir := savedMember(t, "--init=127.0.0.1")
-		saved := savedSettings{Name: "m2", Host: c.listen, ClientResolved: c.resolved, PeerResolved: c.resolved}
-		saved.Peers = []string{"https://127.0.0.1:1"}
-		saved.Client = sideURLs{[]string{httpsURL(c.listen, "4000")}, []string{httpsURL(c.client, "4000")}}
-		saved.Peer = sideURLs{[]string{httpsURL(c.listen, "4001")}, []string{httpsURL(c.peer, "4001")}}
+		saved := savedSettings{
+			Name: "m2", Host: c.listen, ClientResolved: c.resolved, PeerResolved: c.resolved,
+			Peers:  []string{"https://127.0.0.1:1"},
+			Client: sideURLs{[]string{httpsURL(c.listen, "4000")}, []string{httpsURL(c.client, "4000")}},
+			Peer:   sideURLs{[]string{httpsURL(c.listen, "4001")}, []string{httpsURL(c.peer, "4001")}},
+		}
 		if err := saved.save(keyring.Dir(dir)); err != nil {
 			t.Fatal(err)
 		}

@@ -9,6 +9,7 @@ import (
 	"os/user"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -104,9 +105,10 @@ func userName(id int) string {
 }
 
 func chownCommand(owner int, dirs []string) string {
-	command := "chown -R " + termescape.ShellWord(userName(owner))
+	var command strings.Builder
+	command.WriteString("chown -R " + termescape.ShellWord(userName(owner)))
 	for _, dir := range dirs {
-		command += " " + termescape.ShellWord(dir)
+		command.WriteString(" " + termescape.ShellWord(dir))
 	}
-	return "`" + command + "`"
+	return "`" + command.String() + "`"
 }

@@ -139,7 +139,7 @@ func (m *portMux) accept(lis net.Listener, protos protocols) {
 			continue
 		}
 		backoff.Reset()
-		c := &clientConn{sniffed: sniffed{Conn: conn}, mux: m, host: hostOf(conn)}
+		c := &clientConn{Conn: conn, mux: m, host: hostOf(conn)}
 		if err := c.admit(); err != nil {
 			if m.rejections.Allow() {
 				m.log.Warn("rejected connection on client endpoint", "remote-addr", conn.RemoteAddr().String(),

@@ -74,7 +74,7 @@ func FuzzPortMux(f *testing.F) {
 		m.slots <- struct{}{}
 		routed := make(chan struct{})
 		go func() {
-			m.route(&clientConn{sniffed: sniffed{Conn: conn}, mux: m}, protocols{plain: true})
+			m.route(&clientConn{Conn: conn, mux: m}, protocols{plain: true})
 			close(routed)
 		}()
 		var to *connQueue

@@ -17,7 +17,7 @@ func TestConnectionsAreRefusedOnlyWhileMemoryIsShort(t *testing.T) {
 	m := newPortMux(slog.New(slog.DiscardHandler), defaultMaxConns, nil, nil, nil)
 	from := func(n int) *clientConn {
 		host := netip.AddrFrom4([4]byte{127, 1, 0, byte(n)})
-		return &clientConn{sniffed: sniffed{Conn: toLoopback{}}, mux: m, host: host}
+		return &clientConn{Conn: toLoopback{}, mux: m, host: host}
 	}
 	m.memory.limit = 0
 	for n := range assuredConns {
@@ -65,7 +65,7 @@ func TestClosedConnectionsDoNotDelayNewOnes(t *testing.T) {
 		conn, _ := net.Pipe()
 		began := time.Now()
 		for range open {
-			c := &clientConn{sniffed: sniffed{Conn: toLoopback{conn}}, mux: m, host: netip.MustParseAddr("10.0.0.1")}
+			c := &clientConn{Conn: toLoopback{conn}, mux: m, host: netip.MustParseAddr("10.0.0.1")}
 			if err := errors.Join(c.admit(), c.awaitMemory(t.Context()), c.Close()); err != nil {
 				t.Fatal(err)
 			}

@@ -27,7 +27,7 @@ func routedConn(t *testing.T, m *portMux, request string) net.Conn {
 	if err := m.acquireSlot(hostOf(server)); err != nil {
 		t.Fatal(err)
 	}
-	go m.route(&clientConn{sniffed: sniffed{Conn: server}, mux: m, host: hostOf(server)}, protocols{plain: true})
+	go m.route(&clientConn{Conn: server, mux: m, host: hostOf(server)}, protocols{plain: true})
 	go io.WriteString(client, preface+request)
 	conn, err := m.grpc.Accept()
 	if err != nil {
@@ -144,7 +144,7 @@ func TestAFloodDelaysNeitherOtherClientsNorHandshakes(t *testing.T) {
 		return c.awaitTurn(t.Context())
 	}
 	client := func(certificate, user string) *access.Conn {
-		c := &access.Conn{Client: access.Client{CommonName: certificate}}
+		c := &access.Conn{CommonName: certificate}
 		ctx, err := access.New(anyUser{}).AuthorizeAs(t.Context(), access.User, access.Caller{User: user})
 		if err != nil {
 			t.Fatal(err)
@@ -179,7 +179,7 @@ func TestAFloodDelaysNeitherOtherClientsNorHandshakes(t *testing.T) {
 					if admitted.Add(1) != flood/10 { // the rest of the flood is waiting
 						return
 					}
-					if err := c.act(&clientConn{sniffed: sniffed{Conn: conn}, mux: m, host: c.host, client: c.client}); err != nil {
+					if err := c.act(&clientConn{Conn: conn, mux: m, host: c.host, client: c.client}); err != nil {
 						t.Error(err)
 					}
 					if n := admitted.Load(); n > flood/2 {

@@ -298,7 +298,7 @@ func commonURL(a, b []string) string {
 // parseCluster parses name=url,name=url. A name may be repeated to give a member several URLs.
 func parseCluster(s string) (map[string][]string, error) {
 	members := map[string][]string{}
-	for _, part := range strings.Split(s, ",") {
+	for part := range strings.SplitSeq(s, ",") {
 		if part = strings.TrimSpace(part); part == "" {
 			continue // trailing comma
 		}

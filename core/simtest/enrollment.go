@@ -44,7 +44,7 @@ func (c *client) enrollmentOp(m *member, value string) {
 	case x < 4 || len(grants) == 0:
 		g := enroll.Grant{
 			ID: fmt.Sprintf("%04x%08x", c.ops, c.id), Secret: key, Kind: kind, Uses: 1 + rng.IntN(3),
-			Rights: enroll.Rights{Roles: []string{evesRole}},
+			Roles: []string{evesRole},
 		}
 		if c.w.chance(0.5) {
 			g.Name = name
@@ -66,7 +66,7 @@ func (c *client) enrollmentOp(m *member, value string) {
 	case x < 15:
 		change.Add = &enroll.Identity{Kind: kind, Name: name, Key: key}
 	case x < 16:
-		change.Report = &auth.Report{User: user, Key: key, Stored: enroll.Stored{Generation: rng.Uint64N(3), NotAfter: m.wall()}}
+		change.Report = &auth.Report{User: user, Key: key, Generation: rng.Uint64N(3), NotAfter: m.wall()}
 	case x < 17:
 		change.SetTrust = nextTrust(s.Trust(), []byte(value))
 		change.SetTrust.Reset = rng.IntN(4) == 0

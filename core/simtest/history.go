@@ -3,6 +3,7 @@ package simtest
 import (
 	"fmt"
 	"math"
+	"strings"
 	"time"
 
 	"github.com/anishathalye/porcupine"
@@ -112,13 +113,14 @@ func (w *World) checkHistories() error {
 }
 
 func render(ops []porcupine.Operation) string {
-	s := ""
+	var s strings.Builder
 	for _, o := range ops {
 		end := time.Duration(o.Return).String()
 		if o.Return == math.MaxInt64 {
 			end = "?"
 		}
-		s += fmt.Sprintf("  %v .. %s %+v -> %+v\n", time.Duration(o.Call), end, *o.Input.(*opRecord), *o.Output.(*opResult))
+		fmt.Fprintf(&s, "  %v .. %s %+v -> %+v\n", time.Duration(o.Call), end,
+			*o.Input.(*opRecord), *o.Output.(*opResult))
 	}
-	return s
+	return s.String()
 }

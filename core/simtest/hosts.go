@@ -22,7 +22,7 @@ func (c *client) hostOp(m *member, node, value string) {
 	id := s.Identity(user)
 	switch x := rng.IntN(12); {
 	case id == nil || id.Ephemeral == 0 && x < 4:
-		host := enroll.Identity{Kind: enroll.Agent, Name: node, Key: enroll.Sum([]byte(value)), Rights: enroll.Rights{Ephemeral: time.Second}}
+		host := enroll.Identity{Kind: enroll.Agent, Name: node, Key: enroll.Sum([]byte(value)), Ephemeral: time.Second}
 		c.proposeChange(m, &auth.Change{Add: &host})
 	case x < 3:
 		changes := []enroll.GroupChange{{Create: true, Grant: eves}, {Grant: eves}, {Withdraw: eves}, {Hosts: []string{node}}, {Delete: true}}

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
 )
@@ -20,7 +19,7 @@ const suspectMark = "lease/suspect/"
 func suspects(keep time.Duration) node.SuspectConfig {
 	return node.SuspectConfig{
 		Below: []string{"lease/"}, Mark: suspectMark, Keep: keep,
-		Breaker: lease.Breaker{Share: 0.3, Least: 2, Owners: 2},
+		Share: 0.3, Least: 2, Owners: 2,
 	}
 }
 

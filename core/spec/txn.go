@@ -3,6 +3,7 @@ package spec
 import (
 	"bytes"
 	"cmp"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -237,10 +238,8 @@ func writesOf(ops []*pb.RequestOp) (*writes, error) {
 		if err != nil {
 			return nil, err
 		}
-		for _, key := range append(append([][]byte(nil), then.puts...), otherwise.puts...) {
-			if w.mayWrite(key) {
-				return nil, rpctypes.ErrDuplicateKey
-			}
+		if slices.ContainsFunc(append(append([][]byte(nil), then.puts...), otherwise.puts...), w.mayWrite) {
+			return nil, rpctypes.ErrDuplicateKey
 		}
 		w.puts = append(append(w.puts, then.puts...), otherwise.puts...)
 		w.dels = append(append(w.dels, then.dels...), otherwise.dels...)

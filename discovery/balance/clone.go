@@ -133,8 +133,8 @@ func findTransport(v reflect.Value, depth int) *http.Transport {
 	if v.Kind() != reflect.Struct || depth == 0 {
 		return nil
 	}
-	for i := range v.NumField() {
-		if f := v.Field(i); f.Type().Implements(roundTripperType) {
+	for _, f := range v.Fields() {
+		if f.Type().Implements(roundTripperType) {
 			if t := findTransport(f, depth-1); t != nil {
 				return t
 			}

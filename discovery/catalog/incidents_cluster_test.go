@@ -10,7 +10,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
 	corenode "github.com/musterhq/muster/core/node"
@@ -46,8 +45,8 @@ func (c *simCluster) open(isSmall bool) {
 	if isSmall {
 		suspects = corenode.SuspectConfig{
 			Below: registry.Leased(), Mark: registry.SuspectMark, Keep: simSuspectTime, Departed: c.rules.Departed,
-			Breaker: lease.Breaker{Share: 0.15, Least: 20, Owners: 2, Hosts: 3},
-			HostOf:  func(key, _ []byte) string { return path.Base(string(key)) },
+			Share: 0.15, Least: 20, Owners: 2, Hosts: 3,
+			HostOf: func(key, _ []byte) string { return path.Base(string(key)) },
 		}
 	}
 	c.member = membertest.OpenWithSuspects(c.T, suspects)

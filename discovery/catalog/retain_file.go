@@ -57,7 +57,7 @@ type retainedFile struct {
 // newRetainedFile returns the file that belongs to Config.File. If that is empty, it stores
 // nothing.
 func newRetainedFile(cacheFile string, log *slog.Logger) *retainedFile {
-	f := &retainedFile{File: statefile.File{Loss: "the instances from before the cluster's restore may be missing", Log: log}}
+	f := &retainedFile{Loss: "the instances from before the cluster's restore may be missing", Log: log}
 	if cacheFile != "" {
 		f.Path = cacheFile + retainedSuffix
 	}

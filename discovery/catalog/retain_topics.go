@@ -39,14 +39,14 @@ func (s *Snapshot) retainedEntries(t Topic) (entries []retainedEntry) {
 	slices.Sort(nodes)
 	for _, node := range slices.Compact(nodes) {
 		if h, _ := s.hosts.get(node); !h.RetainedSince.IsZero() {
-			add(&follow.Record{Key: follow.Key{Kind: follow.Host, ID: node}, Addr: h.Addr, Details: h.details.Encode()}, h.RetainedSince)
+			add(&follow.Record{Kind: follow.Host, ID: node, Addr: h.Addr, Details: h.details.Encode()}, h.RetainedSince)
 		}
 	}
 	if t == NamesTopic("") {
 		for n := range s.Names("") {
 			if !n.RetainedSince.IsZero() {
 				value, _ := json.Marshal(n) // plain values always marshal
-				add(&follow.Record{Key: follow.Key{Kind: follow.Name, NS: n.NS, Svc: n.Name}, Value: value}, n.RetainedSince)
+				add(&follow.Record{Kind: follow.Name, NS: n.NS, Svc: n.Name, Value: value}, n.RetainedSince)
 			}
 		}
 	}

@@ -88,7 +88,9 @@ func (c *Catalog) openFollower(ctx context.Context) {
 	u.mu.confirmed, u.mu.fallback = time.Now(), c.cfg.Follow == FollowAll
 	needsWhole := u.mu.fallback
 	if c.cfg.File != "" {
-		u.file = &usedFile{Monitor: cachefile.Monitor{Path: c.cfg.File + cachefile.TopicsSuffix, Log: c.logger}, u: u, readOnly: c.cfg.Follow == FollowAll}
+		u.file = &usedFile{
+			Path: c.cfg.File + cachefile.TopicsSuffix, Log: c.logger, u: u, readOnly: c.cfg.Follow == FollowAll,
+		}
 		u.file.load()
 		needsWhole = needsWhole || u.saved.Whole || !u.saved.AllUsed.IsZero() || modifiedAfter(c.cfg.File, u.file.Path)
 	}

@@ -150,7 +150,7 @@ func (it *item) decode(r *follow.Record) error {
 func (v *InstanceView) Record() *follow.Record {
 	in := &v.Instance
 	r := &follow.Record{
-		Key:   follow.Key{Kind: follow.Instance, NS: in.NS, Svc: in.Svc, ID: in.ID},
+		Kind: follow.Instance, NS: in.NS, Svc: in.Svc, ID: in.ID,
 		Value: in.Encode(), Lease: v.Lease, Suspect: v.Suspect, Serving: v.Serving, Rev: v.Rev,
 		Registered: v.contact.registered, Suspected: v.contact.suspected, Early: v.contact.early,
 	}

@@ -195,7 +195,7 @@ func fleetUpdates(services, places int) (topics []Topic, updates []follow.Update
 		_, ref, _ := registry.ParseKey(instance.Key)
 		in, _ := registry.DecodeInstance(ref, instance.Value)
 		r := follow.Record{
-			Key:   follow.Key{Kind: follow.Instance, NS: ref.NS, Svc: ref.Svc, ID: ref.ID},
+			Kind: follow.Instance, NS: ref.NS, Svc: ref.Svc, ID: ref.ID,
 			Value: instance.Value, Health: health.Value, Lease: instance.Lease, Serving: true, Addr: in.Endpoints[0].Addr, Rev: 1,
 		}
 		for i, t := range []Topic{ServiceTopic(ref.NS, ref.Svc), NodeTopic("", in.Node), AddrTopic("", netip.MustParseAddr(r.Addr))} {

@@ -18,7 +18,10 @@ type object = map[string]any
 func buildOpenAPI(rs []route) []byte {
 	schemas := openapi.Schemas{All: object{}, EncodedAs: map[reflect.Type]reflect.Type{reflect.TypeFor[Instance](): reflect.TypeFor[instanceJSON]()}}
 	paths := object{}
-	failure := object{"description": "Error. The body describes the problem and its remedy.", "content": object{"application/json": object{"schema": schemas.Of(reflect.TypeOf(problem{}))}}}
+	failure := object{
+		"description": "Error. The body describes the problem and its remedy.",
+		"content":     object{"application/json": object{"schema": schemas.Of(reflect.TypeFor[problem]())}},
+	}
 	for _, r := range rs {
 		op := object{"operationId": r.id, "summary": r.summary, "responses": object{"default": failure}}
 		params := openapi.PathParameters(r.path)

@@ -166,7 +166,7 @@ func (a *API) route(
 	ctx context.Context, dc string, s *catalog.Snapshot, n catalog.ServiceName, f filter, sees visibility,
 ) site {
 	own := s.Lookup(n.NS, n.Name)
-	at := site{Site: catalog.Site{DC: dc, Service: f.selectFrom(own)}, visibility: sees, fresh: retained(own)}
+	at := site{DC: dc, Service: f.selectFrom(own), visibility: sees, fresh: retained(own)}
 	if own != nil && !own.RetainedSince.IsZero() {
 		// The ETag needs a suffix, because the revision does not change when retention ends.
 		at.etagSuffix = "-retained"

@@ -246,11 +246,10 @@ func (s visibility) toInstance(v *catalog.InstanceView) Instance {
 	out := Instance{
 		ID: in.ID, Service: in.Svc, Namespace: in.NS, DC: in.DC, Status: s.status(v).String(), Serving: v.Serving, Rev: v.Rev,
 		OriginalName: in.OriginalName, OriginalID: in.OriginalID,
-		About: About{
-			Endpoints: make([]Endpoint, 0, len(in.Endpoints)), Tags: in.Tags, Meta: in.Meta, Version: in.Version, Node: in.Node, TaggedAddrs: in.TaggedAddrs,
-			Region: in.Locality.Region, Zone: in.Locality.Zone, Weight: in.WeightAt(nil, registry.StatusPassing),
-			WarnWeight: in.WarnWeight, Priority: in.PriorityOrDefault(),
-		},
+		Endpoints: make([]Endpoint, 0, len(in.Endpoints)), Tags: in.Tags, Meta: in.Meta,
+		Version: in.Version, Node: in.Node, TaggedAddrs: in.TaggedAddrs,
+		Region: in.Locality.Region, Zone: in.Locality.Zone, Weight: in.WeightAt(nil, registry.StatusPassing),
+		WarnWeight: in.WarnWeight, Priority: in.PriorityOrDefault(),
 	}
 	if in.WarnWeight == 0 && !in.Zero.WarnWeight { // a record written by hand may lack the default
 		out.WarnWeight = in.WeightAt(nil, registry.StatusWarning)
@@ -281,7 +280,7 @@ func (s visibility) toInstance(v *catalog.InstanceView) Instance {
 }
 
 func toOverride(o *registry.Override) *Override {
-	return &Override{State: o.Admin, Weight: o.Weight, Decision: Decision{Until: o.UntilUnix, By: o.By, Reason: o.Reason}}
+	return &Override{State: o.Admin, Weight: o.Weight, Until: o.UntilUnix, By: o.By, Reason: o.Reason}
 }
 
 // health converts c to the stored record, or returns nil if c is empty.

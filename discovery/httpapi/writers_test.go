@@ -81,7 +81,7 @@ func (m *writersModel) endLease(p *program) {
 }
 
 func (m *writersModel) register(t *testing.T, h *modeltest.History, p *program, id, health string) error {
-	r := Registration{About: About{Endpoints: []Endpoint{{Addr: "10.0.0.7", Port: 80}}}, Condition: Condition{Status: health}}
+	r := Registration{Endpoints: []Endpoint{{Addr: "10.0.0.7", Port: 80}}, Status: health}
 	if p == nil {
 		p = &program{has: map[string]bool{}, deleted: map[string]bool{}}
 		m.programs = append(m.programs, p)
@@ -110,7 +110,7 @@ func (m *writersModel) register(t *testing.T, h *modeltest.History, p *program, 
 
 func (m *writersModel) report(t *testing.T, h *modeltest.History, p *program, id, health string) error {
 	h.Logf("%d reports %s, %s", slices.Index(m.programs, p), id, health)
-	body, err := json.Marshal(Report{Condition: Condition{Status: health}, Lease: p.lease})
+	body, err := json.Marshal(Report{Status: health, Lease: p.lease})
 	if err != nil {
 		return err
 	}

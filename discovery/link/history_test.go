@@ -232,7 +232,7 @@ func TestAnEndpointOfAnotherClusterIsIgnoredAndReported(t *testing.T) {
 
 func TestChooseSource(t *testing.T) {
 	at := func(lineage, history uint64, name string) endpointIdentity {
-		return endpointIdentity{Identity: linkstate.Identity{Name: name, Cluster: 1, History: historyid.ID{Lineage: lineage, History: history}}}
+		return endpointIdentity{Name: name, Cluster: 1, History: historyid.ID{Lineage: lineage, History: history}}
 	}
 	known, drill, stranger, named := at(1, 1, "eu"), at(1, 2, ""), at(3, 3, ""), at(4, 4, "eu")
 	down := endpointIdentity{err: errors.New("down")}

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func parse(s string) []registry.Status {
 	var out []registry.Status
-	for _, c := range strings.Fields(s) {
+	for c := range strings.FieldsSeq(s) {
 		out = append(out, map[string]registry.Status{
 			"P": registry.StatusPassing, "W": registry.StatusWarning,
 			"C": registry.StatusCritical, "U": registry.StatusUnknown,

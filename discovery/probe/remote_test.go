@@ -35,7 +35,7 @@ func TestARemoteCheckNeverReachesLoopback(t *testing.T) {
 		}
 	}
 	for _, addr := range []string{"[::1]:1", "[::1%lo]:1", "[::]:1", "127.9.9.9:1"} {
-		if a := (attempt{Check: registry.Check{Remote: true}}); a.checkAddr("", addr, nil) == nil {
+		if a := (attempt{Remote: true}); a.checkAddr("", addr, nil) == nil {
 			t.Errorf("%s is allowed", addr)
 		}
 	}

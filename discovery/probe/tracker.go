@@ -85,7 +85,7 @@ func (t *Tracker) Observe(result registry.Status) bool {
 			break
 		}
 	}
-	for l := passing; l < now; l++ {
+	for l := range now {
 		if t.better[l] >= t.rise {
 			next = l
 			break

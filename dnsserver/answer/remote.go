@@ -22,7 +22,7 @@ type scope struct {
 
 // newBuilder returns a builder whose scope is the local data centre.
 func (z *Zone) newBuilder(snap *catalog.Snapshot, q Question, a *Answer) builder {
-	return builder{z: z, root: snap, scope: scope{snap: snap, basis: &a.Basis}, q: q, a: a}
+	return builder{z: z, root: snap, snap: snap, basis: &a.Basis, q: q, a: a}
 }
 
 // suffix returns the suffix of names in the current scope.

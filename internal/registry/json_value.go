@@ -97,7 +97,8 @@ func decodeMap[V any](d *jsontext.Decoder) (map[string]V, error) {
 			return nil, err
 		}
 		null := d.PeekKind() == jsontext.KindNull
-		if err = json.UnmarshalDecode(d, &value); !null {
+		err = json.UnmarshalDecode(d, &value)
+		if !null {
 			m[key] = value
 		}
 	}

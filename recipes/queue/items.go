@@ -38,7 +38,7 @@ const (
 // Reason says so, and it can be canceled.
 func (q *Queue) Items(ctx context.Context, after string, states ...State) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
-		l := &listing{entryReader: entryReader{Queue: q}, after: after, yield: yield}
+		l := &listing{Queue: q, after: after, yield: yield}
 		for _, s := range states {
 			if !slices.Contains([]State{StateReady, StateDelayed, StateClaimed, StateDead}, s) {
 				yield(Entry{}, q.describe(fmt.Errorf("%w: %q is not a state of an item", sdk.ErrInvalid, s)))

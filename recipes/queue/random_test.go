@@ -62,7 +62,7 @@ func randomized(t *testing.T, cluster *mustertest.Cluster) {
 	for p := range producers {
 		q := queue.New(client(), "random")
 		producing.Go(func() {
-			for i := 0; i < each; i++ {
+			for i := range each {
 				value := fmt.Sprintf("%d.%d", p, i)
 				if _, err := q.Put(t.Context(), queue.Message{Value: []byte(value), Priority: int8(rand.IntN(3))}); err == nil {
 					l.mu.Lock()

@@ -143,7 +143,7 @@ func (s *subscription) untilMoved(ctx context.Context, step func(context.Context
 // applyMove continues the subscription at the cursor, unless it is already beyond a skip or trim.
 func (s *subscription) applyMove(ctx context.Context) error {
 	v := *s.follower.latest.Load()
-	here := cursorvalue.Delivery{Position: cursorvalue.Position{Seq: s.seq, Revision: max(s.rev, s.next-1)}}
+	here := cursorvalue.Delivery{Seq: s.seq, Revision: max(s.rev, s.next-1)}
 	if s.seq >= 0 {
 		here.Revision = s.rev
 	}

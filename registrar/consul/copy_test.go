@@ -19,7 +19,7 @@ import (
 func (r *rig) inConsul(port int, status string) (service, report consuldef.Original) {
 	r.pass(time.Second)
 	service = consuldef.Original{
-		Subject: consuldef.Subject{Kind: consuldef.KindService, Service: "web"}, Written: time.Now(),
+		Kind: consuldef.KindService, Service: "web", Written: time.Now(),
 		Definition: fmt.Appendf(nil, `{"ID":"web","Service":"web","Port":%d,"Tags":[]}`, port),
 		Checks:     []json.RawMessage{[]byte(`{"CheckID":"service:web","TTL":"1h"}`)},
 	}
@@ -125,10 +125,10 @@ func TestACopyEndsOnlyItsOwnMaintenance(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		service, report := r.inConsul(1, "passing")
 		for _, c := range [][2]string{{"web", "service/maintenance/web"}, {"", "maintenance"}} {
-			maintenance := consuldef.Original{Subject: consuldef.Subject{
+			maintenance := consuldef.Original{
 				Kind:    consuldef.KindMaintenance,
 				Service: c[0],
-			}}
+			}
 			r.copyAll(service, report, maintenance)
 			r.do("GET health/service/web?passing").is(200, "!Port")
 			r.copyAll(service, report)

@@ -51,8 +51,8 @@ func TestStreamedListHasTheBytesOfTheWholeReply(t *testing.T) {
 			}
 		}
 		check(pairs, func(r *request) error { return streamList(r, []pair{}, pairs) })
-		check(readTxnReply{txnReply: txnReply{Results: results}}, func(r *request) error {
-			return streamList(r, readTxnReply{txnReply: txnReply{Results: results[:0]}}, results)
+		check(readTxnReply{Results: results}, func(r *request) error {
+			return streamList(r, readTxnReply{Results: results[:0]}, results)
 		})
 	}
 }

@@ -97,7 +97,7 @@ type unrestored struct {
 // load registers the services saved at path. If the file is damaged, load renames it.
 func (g *registrations) load(path string) error {
 	g.file = statefile.Table[*registration]{
-		File:  statefile.File{Path: path, Loss: "some services may have to register again", Log: g.logger},
+		Path: path, Loss: "some services may have to register again", Log: g.logger,
 		Field: "services",
 	}
 	g.table.Store(&table{})

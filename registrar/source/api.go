@@ -72,7 +72,7 @@ func OpenAPI(cfg APIConfig) (*API, error) {
 	a.mu.entries, a.mu.unrestored = map[string]entry{}, map[string]unrestored{}
 	bodies, users := a.file.LoadWithUsers()
 	for id, body := range bodies {
-		a.mu.unrestored[id] = unrestored{entry: entry{body: body, user: users[id]}}
+		a.mu.unrestored[id] = unrestored{body: body, user: users[id]}
 	}
 	return a, a.restore()
 }

@@ -21,7 +21,7 @@ func TestAMistypedFileIsRefusedButItsSavedVersionLoads(t *testing.T) {
 
 		// An earlier release accepted the file, and saved it.
 		log, state := slog.New(slog.DiscardHandler), filepath.Join(t.TempDir(), "files.json")
-		saved := statefile.Table[serviceFile]{File: statefile.File{Path: state, Log: log}, Field: "files"}
+		saved := statefile.Table[serviceFile]{Path: state, Log: log, Field: "files"}
 		must.Do(h, saved.Save(map[string]serviceFile{"web.yaml": {Data: []byte(text)}}))
 		ResumeDir(h.dir.path, state, h.reg, log)
 		if len(h.reg.Services()) != 1 {

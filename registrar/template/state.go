@@ -82,7 +82,7 @@ type results struct {
 }
 
 func loadState(dir, dest string, logger *slog.Logger) *fileState {
-	m := &fileState{record: record{Version: stateVersion}}
+	m := &fileState{Version: stateVersion}
 	if dir == "" {
 		return m
 	}

@@ -55,7 +55,7 @@ type diskCache struct {
 // That mirror applies each update both to m and to the file.
 func (f *Feed) openFile(m Mirror) Mirror {
 	d := &diskCache{
-		Monitor: cachefile.Monitor{Path: f.cfg.File, Log: f.cfg.Logger}, prefix: f.cfg.Prefix, maxAge: f.cfg.MaxAge, lastConfirmed: f.lastConfirmed,
+		Path: f.cfg.File, Log: f.cfg.Logger, prefix: f.cfg.Prefix, maxAge: f.cfg.MaxAge, lastConfirmed: f.lastConfirmed,
 		relist: func() { chanutil.Signal(f.resync) }, wake: make(chan struct{}, 1), busy: make(chan struct{}, 1),
 	}
 	f.file = d

@@ -122,7 +122,7 @@ func TestStoredNodeCheckChangesOnlyWithItsStatus(t *testing.T) {
 	} {
 		facts := nodeFacts{
 			checks: []registrar.NodeCheck{
-				{NodeCheckConfig: registrar.NodeCheckConfig{ID: "c"}, Kind: registry.CheckHTTP, State: test.state},
+				{ID: "c", Kind: registry.CheckHTTP, State: test.state},
 			},
 		}
 		if c := facts.details(stored).Checks[0]; c.Status+" "+c.Output != test.want {

@@ -74,7 +74,7 @@ func TestAgentWithoutABindingFindsItsClusterInItsTopics(t *testing.T) {
 	f.ok(err)
 	leftover := cachefile.Head{
 		Prefix: registry.Prefix, Revision: 1, Time: time.Now().Add(-time.Hour),
-		Identity: binding.Identity{Cluster: 1, History: former},
+		Cluster: 1, History: former,
 	}
 	f.done(cachefile.Write(f.path("data/"+registryFile), leftover, slices.Values([]sdk.KV{})))
 	expectOwnHistory("with an older whole copy of another cluster")

@@ -3,6 +3,7 @@ package backup
 import (
 	"errors"
 	"io/fs"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -206,9 +207,9 @@ func TestClonedClusterGetsItsOwnTimeline(t *testing.T) {
 					f.Fatalf("%d timelines", n)
 				}
 				for want, p := range map[string]*process{"original": original, "clone": cloned} {
-					for i := len(timelines) - 1; i >= 0; i-- {
-						if p.logged("timeline="+timelines[i].Name) > 0 {
-							f.restores(moment.Moment{}, timelines[i].Name, want)
+					for _, timeline := range slices.Backward(timelines) {
+						if p.logged("timeline="+timeline.Name) > 0 {
+							f.restores(moment.Moment{}, timeline.Name, want)
 							break
 						}
 					}

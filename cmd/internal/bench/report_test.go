@@ -11,7 +11,7 @@ import (
 )
 
 func TestPutsEncodeAsPutRequests(t *testing.T) {
-	p := puts{keyspace: keyspace{size: 8, keys: 1000, sequential: true}, valueSize: 300}
+	p := puts{size: 8, keys: 1000, sequential: true, valueSize: 300}
 	next := p.requests(1)(0)
 	var b []byte
 	for i := range 1001 {
@@ -28,7 +28,7 @@ func TestPutsEncodeAsPutRequests(t *testing.T) {
 }
 
 func TestRandomKeysRepeatWithTheirSeed(t *testing.T) {
-	p := puts{keyspace: keyspace{size: 8, keys: 1000}}
+	p := puts{size: 8, keys: 1000}
 	first, again, other := p.requests(7)(3), p.requests(7)(3), p.requests(7)(4)
 	same := 0
 	for range 50 {

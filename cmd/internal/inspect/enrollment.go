@@ -32,7 +32,8 @@ func enrollmentFacts(v *machine.View, s *survey) *problem.Enrollment {
 		return nil
 	}
 	n := &problem.Enrollment{
-		Status: enroll.Status{Trust: *t, Exposed: issuer.Exposed(v)}, Identities: v.Auth.Identities(), Failures: map[string]string{}, Now: certclock.Now(),
+		Trust: *t, Exposed: issuer.Exposed(v), Identities: v.Auth.Identities(),
+		Failures: map[string]string{}, Now: certclock.Now(),
 		Tokens:     v.Auth.Grants(),
 		Unconfined: !v.Auth.Enabled, StrandedTokens: issuer.StrandedTokens(v, time.Now().UnixNano()),
 	}

@@ -145,7 +145,7 @@ func TestOperatorSeesIncidentsOfHostsAndTheCluster(t *testing.T) {
 	f := newIncidentFixture(t)
 	state := stateWithLostHost()
 	state.Troubles = stateWithTrouble("suspects", "count", 2).Troubles
-	state.Links = []linkstate.Copy{{DC: "eu"}, {DC: "us", Cursor: linkstate.Cursor{To: "/config/"}}}
+	state.Links = []linkstate.Copy{{DC: "eu"}, {DC: "us", To: "/config/"}}
 	f.review(state, true)
 
 	const outages = "service_vanished/cart ongoing, service_vanished/pay ongoing"

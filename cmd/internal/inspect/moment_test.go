@@ -54,7 +54,7 @@ func TestAnUnknownTimeNamesTheMembersThatDidNotAnswer(t *testing.T) {
 	a.node = a.member.Node()
 	view := *a.node.View()
 	view.Members = []membership.Member{{ID: a.node.ID() + 1, Name: "absent"}}
-	r, now := &reader{view: &view, Head: Head{NewestRev: 5}}, time.Now()
+	r, now := &reader{view: &view, NewestRev: 5}, time.Now()
 	_, exact := a.revisionAt(t.Context(), r, moment.Moment{Time: now})
 	if exact == nil || !strings.Contains(exact.Error(), "absent, which did not answer. Try again") {
 		t.Errorf("got %v", exact)

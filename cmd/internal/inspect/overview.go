@@ -97,10 +97,9 @@ func (a *API) localHealth() *health {
 	last := samples[len(samples)-1]
 	syncTime := meanSync(samples[max(0, len(samples)-2)], last)
 	h := &health{
-		progress: progress{
-			Version: server.EtcdVersion, Release: ownRelease(), Started: a.started, Term: st.Term, Applied: st.AppliedIndex, Rev: st.Revision, Used: st.InUse,
-			Watchers: last.watchers, SyncMS: milliseconds(syncTime), Reads: st.Reads,
-		},
+		Version: server.EtcdVersion, Release: ownRelease(), Started: a.started,
+		Term: st.Term, Applied: st.AppliedIndex, Rev: st.Revision, Used: st.InUse,
+		Watchers: last.watchers, SyncMS: milliseconds(syncTime), Reads: st.Reads,
 		Now: time.Now(), Leader: st.Leader, Quota: st.Quota, Errors: slices.Concat(st.Errors, alarms(v)),
 		Vitals: doctor.Vitals{
 			Connected: st.ConnectedPeers, Diverged: v.Diverged, Sync: syncTime, Level: int(machine.Latest),

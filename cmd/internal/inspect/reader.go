@@ -84,7 +84,10 @@ func (a *API) read(ctx context.Context, q *query) (r *reader, err error) {
 		return nil, err
 	}
 	v := a.node.View()
-	r = &reader{ctxErr: ctx.Err, view: v, user: access.From(ctx).User, Head: Head{NewestRev: v.KV.Rev(), OldestRev: max(v.KV.CompactRev(), 1), Stale: stale}}
+	r = &reader{
+		ctxErr: ctx.Err, view: v, user: access.From(ctx).User,
+		NewestRev: v.KV.Rev(), OldestRev: max(v.KV.CompactRev(), 1), Stale: stale,
+	}
 	r.clientSkew = q.clientSkew
 	if r.permit, err = a.member.Permit(ctx, v); err != nil {
 		return nil, newError(http.StatusUnauthorized, "login")

@@ -12,7 +12,7 @@ import (
 func TestAFailingSubscriberIsAProblemForThoseWhoMayReadItsCursor(t *testing.T) {
 	slot.Parallel(t)
 	m := startMember(t)
-	message := cursorvalue.Delivery{Position: cursorvalue.Position{Seq: 2, Revision: 2}}
+	message := cursorvalue.Delivery{Seq: 2, Revision: 2}
 	once := cursorvalue.Value{}.Fail(message, "timeout", time.Now())
 	twice := once.Fail(message, "no such\ncustomer", time.Now())
 	for _, name := range []string{"news", "own", "secret"} {

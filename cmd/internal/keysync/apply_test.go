@@ -62,7 +62,8 @@ func TestAnInterruptedApplyFinishesItsTransactionAndCanBeReversed(t *testing.T) 
 		ctx, cancel := context.WithCancel(t.Context())
 		r.onNthWrite(2, func(send func() error) error { cancel(); return send() })
 		res, err := r.Apply(ctx, p, nil)
-		if want := (Result{Counts: Counts{Created: 8}, Remaining: 2, Before: p.Revision + 1, Last: p.Revision + 3, transactions: 2}); res != want || !errors.Is(err, context.Canceled) {
+		want := Result{Created: 8, Remaining: 2, Before: p.Revision + 1, Last: p.Revision + 3, transactions: 2}
+		if res != want || !errors.Is(err, context.Canceled) {
 			t.Fatalf("got %+v and %v, want %+v", res, err, want)
 		}
 		r.undo("/a/", res.Before)
@@ -136,7 +137,8 @@ func TestALostResponseIsResolved(t *testing.T) {
 					if conflict == nil || conflict.Key != c.conflict || res != (Result{Remaining: 10}) {
 						t.Errorf("got %+v and %v, want a conflict at %s", res, err, c.conflict)
 					}
-				} else if err != nil || res != (Result{Counts: Counts{Created: 10}, Before: p.Revision, Last: r.rev(), transactions: 3}) {
+				} else if err != nil ||
+					res != (Result{Created: 10, Before: p.Revision, Last: r.rev(), transactions: 3}) {
 					t.Errorf("got %+v and %v", res, err)
 				}
 			})

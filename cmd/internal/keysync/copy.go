@@ -189,7 +189,7 @@ func (k *copier) eachPart(ctx context.Context, progress func(int), yield func(*p
 		})
 	}}
 
-	newPart := func() *part { return &part{Plan: Plan{Prefix: k.job.To, Revision: k.revision, moves: k.job.Move}} }
+	newPart := func() *part { return &part{Prefix: k.job.To, Revision: k.revision, moves: k.job.Move} }
 	p, rules := newPart(), &copyRules{Copy: k.job, source: source, target: target}
 	var failed error
 	err = merge([]*listing{renamed, target}, progress, func(key string, e []*entry) bool {

@@ -51,7 +51,7 @@ func (f *memberFixture) isMarked(lease int64) bool {
 
 func disconnectedHost(lease int64) *trackedHost {
 	return &trackedHost{
-		Hello:     presence.Hello{Lease: lease},
+		Lease:     lease,
 		authorize: func(*machine.View) error { return nil },
 		silence:   func() (time.Duration, bool) { return 0, false },
 	}

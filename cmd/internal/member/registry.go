@@ -12,7 +12,6 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/api/v3json"
-	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/discovery/catalog"
@@ -111,7 +110,7 @@ func acceptReadOnlyTokens(handle func(string, http.Handler) error) func(string, 
 func suspectConfig(keep time.Duration) node.SuspectConfig {
 	return node.SuspectConfig{
 		Below: registry.Leased(), Mark: registry.SuspectMark, Keep: keep,
-		Breaker: lease.Breaker{Share: 0.15, Least: 20, Owners: 2, Hosts: 3},
+		Share: 0.15, Least: 20, Owners: 2, Hosts: 3,
 		HostOf: func(key, value []byte) string {
 			_, ref, _ := registry.ParseKey(string(key))
 			in, _ := registry.DecodeInstance(ref, value) // an invalid record has no node

@@ -110,7 +110,7 @@ func parsePolicy(entry yamlfile.Field) (_ string, p Policy, err error) {
 
 	for _, f := range entry.Fields {
 		// A field is validated alone, so that an error has its line.
-		one := Policy{Service: registry.Service{NS: p.NS, Name: p.Name, Reason: p.Reason}}
+		one := Policy{NS: p.NS, Name: p.Name, Reason: p.Reason}
 		if invalid := one.parseField(f); invalid != nil {
 			err = errors.Join(err, invalid)
 			continue

@@ -98,7 +98,7 @@ func (v *wireView) noteEnd() {
 func (v *wireView) add(t follow.Topic) bool {
 	_, known := v.topics[t.Name]
 	if !known {
-		v.topics[t.Name] = &wireTopic{Subscription: follow.Subscription{Topic: t}}
+		v.topics[t.Name] = &wireTopic{Topic: t}
 	}
 	return !known
 }

@@ -75,8 +75,7 @@ func newError(code int, cause string, index int64) *Error {
 
 // toError converts any error to a v2 error.
 func toError(err error) *Error {
-	var e *Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*Error](err); ok {
 		return e
 	}
 	s, _ := status.FromError(err)

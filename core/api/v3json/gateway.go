@@ -209,8 +209,7 @@ func (b *body) abort(err error) { b.cancel(unreadableError{err}) }
 
 // clientError returns the decoding error that canceled ctx, if any, and otherwise err.
 func clientError(ctx context.Context, err error) error {
-	var bad unreadableError
-	if errors.As(context.Cause(ctx), &bad) {
+	if bad, ok := errors.AsType[unreadableError](context.Cause(ctx)); ok {
 		return status.Error(codes.InvalidArgument, bad.Error())
 	}
 	return err

@@ -29,7 +29,9 @@ func (a *authFixture) enrollment(c auth.Change) {
 
 // addLink returns the change that gives link:l the named key, and alice's role.
 func addLink(key string) auth.Change {
-	return auth.Change{Add: &enroll.Identity{Kind: enroll.Link, Name: "l", Key: enroll.Sum([]byte(key)), Rights: enroll.Rights{Roles: []string{"app"}}}}
+	return auth.Change{Add: &enroll.Identity{
+		Kind: enroll.Link, Name: "l", Key: enroll.Sum([]byte(key)), Roles: []string{"app"},
+	}}
 }
 
 // A certifiedListener accepts connections as if they had presented one client's certificate.

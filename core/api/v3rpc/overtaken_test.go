@@ -15,7 +15,7 @@ func TestARevocationFailsOnlyTheRevokedClientsRequestInFlight(t *testing.T) {
 	add := func(name, key string) auth.Change {
 		return auth.Change{Add: &enroll.Identity{
 			Kind: enroll.Client, Name: name, Key: enroll.Sum([]byte(key)),
-			Rights: enroll.Rights{Roles: []string{"app"}},
+			Roles: []string{"app"},
 		}}
 	}
 	put := &pb.PutRequest{Key: []byte("a/1")}

@@ -49,7 +49,7 @@ func newEnrolledHistory(t *testing.T) *enrolledHistory {
 	h.byMember("", auth.Change{SetTrust: &auth.TrustChange{Trust: trust}})
 	h.add("member:m2", "1")
 	h.byMember("", auth.Change{Report: &auth.Report{
-		User: "member:m2", Key: keyOf("member:m2", "1"), Stored: enroll.Stored{Generation: 1, NotAfter: 1},
+		User: "member:m2", Key: keyOf("member:m2", "1"), Generation: 1, NotAfter: 1,
 	}})
 	h.add("client:admin-on-m2", "1")
 	h.add("client:admin", "1")
@@ -58,7 +58,7 @@ func newEnrolledHistory(t *testing.T) *enrolledHistory {
 	}
 	h.revoke("client:bob")
 	h.enroll("client:bob", "2")
-	h.shared = h.token(enroll.Grant{Kind: enroll.Agent, Uses: 9, Rights: enroll.Rights{Ephemeral: time.Minute}})
+	h.shared = h.token(enroll.Grant{Kind: enroll.Agent, Uses: 9, Ephemeral: time.Minute})
 	h.redeem(h.shared, "agent:spot", "1")
 	h.Base()
 	h.Pending = nil

@@ -95,7 +95,7 @@ func (v *Vault) SpoolBase(dir, timeline string, write func(io.Writer) (archive.P
 	if err != nil {
 		return nil, fmt.Errorf("cannot create a temporary file for the base: %w", err)
 	}
-	b := &SpooledBase{Base: archive.Base{Timeline: timeline, Encrypted: !v.encryption.None}, file: file}
+	b := &SpooledBase{Timeline: timeline, Encrypted: !v.encryption.None, file: file}
 	// Without a name, the file disappears even if the process is killed. Windows refuses this.
 	b.unlinked = os.Remove(file.Name()) == nil
 	buffered := bufio.NewWriterSize(file, bufferSize)

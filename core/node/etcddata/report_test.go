@@ -29,7 +29,7 @@ func etcdDisk(t *testing.T, snap []byte, requests ...[]byte) vfs.FS {
 	}
 	var entries []*raftpb.Entry
 	for i, r := range requests {
-		entries = append(entries, &raftpb.Entry{Index: proto.Uint64(uint64(i + 3)), Term: proto.Uint64(1), Data: r})
+		entries = append(entries, &raftpb.Entry{Index: new(uint64(i + 3)), Term: proto.Uint64(1), Data: r})
 	}
 	// Without its bucket "muster", the database has no settings, like etcd's.
 	db := bytes.ReplaceAll(nodetest.Snapshot(t), []byte("muster"), []byte("unused"))

@@ -149,12 +149,12 @@ func TestOfReadsEtcdsRequestFields(t *testing.T) {
 		{"a", "a", "", "a"},
 	} {
 		r := Of([]byte(c.key), []byte(c.end))
-		for _, k := range strings.Fields(c.in) {
+		for k := range strings.FieldsSeq(c.in) {
 			if !r.Contains([]byte(k)) {
 				t.Errorf("(%q, %q) must contain %q", c.key, c.end, k)
 			}
 		}
-		for _, k := range strings.Fields(c.out) {
+		for k := range strings.FieldsSeq(c.out) {
 			if r.Contains([]byte(k)) {
 				t.Errorf("(%q, %q) must not contain %q", c.key, c.end, k)
 			}

@@ -18,7 +18,7 @@ func TestAFailureVetoesEarlyOnlyIfItLasts(t *testing.T) {
 		"aaaaaaaabbbbbbbb":  "",
 		"aaaaaaaa!aaaaaaaa": "",
 	} {
-		p := planner{Options: Options{Pause: CheckDelay}}
+		p := planner{Pause: CheckDelay}
 		for i, check := range strings.Split(polls, "") {
 			switch now := time.Unix(int64(2*i), 0); check {
 			case "!":
@@ -36,7 +36,7 @@ func TestAFailureVetoesEarlyOnlyIfItLasts(t *testing.T) {
 }
 
 func TestALongPauseToleratesALongerWarmUp(t *testing.T) {
-	p := planner{Options: Options{Pause: 200 * time.Second}}
+	p := planner{Pause: 200 * time.Second}
 	for _, second := range []int64{1, 51, 52} {
 		p.noteFailures(map[string]string{"a": "a"}, time.Unix(second, 0))
 		if failed := p.failure != ""; failed != (second == 52) {
@@ -47,8 +47,8 @@ func TestALongPauseToleratesALongerWarmUp(t *testing.T) {
 
 func TestNothingVetoesEarlyWhileATemplateHasTheOffer(t *testing.T) {
 	readers := []Reader{
-		{Rank: 1, Report: configrecord.Report{Program: "shop.py"}},
-		{Rank: 2, Report: configrecord.Report{Program: "/etc/shop.conf"}},
+		{Rank: 1, Program: "shop.py"},
+		{Rank: 2, Program: "/etc/shop.conf"},
 	}
 	for admitted, want := range []bool{false, true, false} {
 		p := planner{contact: 1}

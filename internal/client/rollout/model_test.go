@@ -370,7 +370,7 @@ func (w *world) apply(r *modelReader, v configrecord.Value) error {
 
 func (w *world) startPublisher(slot int, value string) *modelPublisher {
 	w.Logf("publisher %d starts with %s", slot, value)
-	p := planner{Options: Options{Pause: modelPause}, value: []byte(value), abort: value == "abort"}
+	p := planner{Pause: modelPause, value: []byte(value), abort: value == "abort"}
 	w.publishers[slot] = &modelPublisher{planner: p}
 	return w.publishers[slot]
 }

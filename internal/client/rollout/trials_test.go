@@ -20,7 +20,7 @@ func TestAWithdrawalCountsReadersThatGaveNoVerdict(t *testing.T) {
 		s := Status{
 			Revision: 6, Stored: configrecord.Value{Revision: 1},
 			Offer:   &configrecord.Offer{ID: 4, Step: 6, Base: 1, Admit: 2, Ask: 2, Admitted: 1},
-			Readers: []Reader{{Rank: 2, Report: configrecord.Report{Using: 1, Step: 4, Refusal: c.refusal}}, {Rank: 3}},
+			Readers: []Reader{{Rank: 2, Using: 1, Step: 4, Refusal: c.refusal}, {Rank: 3}},
 		}
 		var p planner
 		p.next(s, time.Time{})

@@ -13,10 +13,11 @@ func TestLateAndUnverifiedBackups(t *testing.T) {
 	// ago, or at an unknown time if gone is negative.
 	stage := func(gone int, change func(*backupstatus.Record)) func(*world) {
 		return func(w *world) {
-			b := Backup{ID: "a1", LeaseExists: gone == 0, Record: backupstatus.Record{
+			b := Backup{
+				ID: "a1", LeaseExists: gone == 0,
 				Destination: "/mnt/my backups", Host: "h1", Lease: 0xab,
 				FirstBackup: ago(50), Verified: ago(40), LateAfter: 2 * time.Minute, VerifyWithin: time.Hour,
-			}}
+			}
 			if change != nil {
 				change(&b.Record)
 			}

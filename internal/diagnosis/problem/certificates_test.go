@@ -17,7 +17,7 @@ const day = 24 * time.Hour
 
 // managed gives the world CAs, and a caller who is root.
 func (w *world) managed(lifetime time.Duration) *Enrollment {
-	w.Enrollment = &Enrollment{Now: noon, Status: enroll.Status{Trust: enroll.Trust{Generation: 1, Lifetime: int64(lifetime)}}}
+	w.Enrollment = &Enrollment{Now: noon, Trust: enroll.Trust{Generation: 1, Lifetime: int64(lifetime)}}
 	w.Hosts.Identity = func(user string) *enroll.Identity {
 		for _, id := range w.Enrollment.Identities {
 			if id.User() == user {

@@ -13,7 +13,6 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/base/termescape"
-	"github.com/musterhq/muster/internal/diagnosis/doctor"
 	"github.com/musterhq/muster/internal/diagnosis/hosts"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
@@ -105,7 +104,7 @@ func (w *world) trouble(names ...string) {
 	for _, name := range names {
 		name, member, _ := strings.Cut(name, " ")
 		p := phrase.Phrase{Kind: "trouble." + name, Args: map[string]string{"member": member}}
-		w.Troubles = append(w.Troubles, Trouble{Trouble: doctor.Trouble{Problem: p}})
+		w.Troubles = append(w.Troubles, Trouble{Problem: p})
 	}
 }
 
@@ -191,9 +190,9 @@ func TestLinksQuotasAndQueues(t *testing.T) {
 	all := func(w *world) {
 		w.Quotas = []machine.PrefixQuota{quota("a", 79, 799), quota("b", 80, 0), quota("c", 80, 990)}
 		w.Links = []linkstate.Copy{
-			{DC: "eu", Cursor: linkstate.Cursor{Heard: ago(5)}},
-			{DC: "us", Cursor: linkstate.Cursor{Heard: noon}},
-			{DC: "us", Cursor: linkstate.Cursor{Heard: noon, To: "cfg/", Error: "denied"}},
+			{DC: "eu", Heard: ago(5)},
+			{DC: "us", Heard: noon},
+			{DC: "us", Heard: noon, To: "cfg/", Error: "denied"},
 		}
 	}
 	run(t, map[string]scenario{

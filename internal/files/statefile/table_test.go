@@ -23,7 +23,9 @@ func TestLoadSalvagesReadableEntries(t *testing.T) {
 		{"\x00\x00", "map[]", true},
 		{``, "map[]", true},
 	} {
-		table := Table[int]{File: File{Path: filepath.Join(t.TempDir(), "state"), Log: slog.New(slog.DiscardHandler)}, Field: "items"}
+		table := Table[int]{
+			Path: filepath.Join(t.TempDir(), "state"), Log: slog.New(slog.DiscardHandler), Field: "items",
+		}
 		if err := os.WriteFile(table.Path, []byte(c.content), 0o600); err != nil {
 			t.Fatal(err)
 		}

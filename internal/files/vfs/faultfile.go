@@ -51,13 +51,11 @@ func (f *faultFile) write(b []byte, off int64, do func([]byte) (int, error)) (in
 	if err == nil {
 		return do(b)
 	}
-	var short *ShortWrite
-	if errors.As(err, &short) {
+	if short, ok := errors.AsType[*ShortWrite](err); ok {
 		n, werr := do(b[:min(max(short.N, 0), len(b))])
 		return n, errors.Join(short, werr)
 	}
-	var misdirected *Misdirected
-	if errors.As(err, &misdirected) {
+	if misdirected, ok := errors.AsType[*Misdirected](err); ok {
 		return f.inner.WriteAt(b, misdirected.Off)
 	}
 	return 0, err

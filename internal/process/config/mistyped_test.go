@@ -49,7 +49,7 @@ func TestOnlyEvidentlyMistypedVariablesAreErrors(t *testing.T) {
 		"MUSTER_USER=anne:a # b":            "",
 	} {
 		fs := pflag.NewFlagSet("", pflag.ContinueOnError)
-		for _, name := range strings.Fields("data-dir name key join-port enroll-file user password") {
+		for name := range strings.FieldsSeq("data-dir name key join-port enroll-file user password") {
 			fs.String(name, "", "")
 		}
 		fs.StringSlice("endpoints", nil, "")

@@ -188,7 +188,7 @@ func (v Value) IsFailing(seq int64) bool { return v.Failure.Attempts > 0 && v.Fa
 
 // Seek returns the value after a seek to p. The cursor was read at revision at.
 func Seek(p Position, at, epoch int64) Value {
-	return Value{Position: p, Mark: Mark{At: at, Epoch: epoch, Sought: at, Floor: p.Seq}}
+	return Value{Position: p, At: at, Epoch: epoch, Sought: at, Floor: p.Seq}
 }
 
 // Skip returns the value after the message or gap at p was skipped.

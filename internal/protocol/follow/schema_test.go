@@ -44,11 +44,11 @@ func TestFramesFollowTheSchema(t *testing.T) {
 					Key: key, Value: []byte("v"), Health: []byte("h"), Override: []byte("o"), Lease: -1, Suspect: true, Addr: "192.0.2.1",
 					Details: []byte("d"), PolicyRev: 6, Rev: 7, Registered: 2, Suspected: 3,
 				},
-				{Key: Key{Kind: Policy}, Serving: true},
-				{Key: Key{Kind: Host}, Lost: true},
-				{Key: Key{Kind: Namespace}, Early: true},
-				{Key: Key{Kind: Alias}},
-				{Key: Key{Kind: Name}},
+				{Kind: Policy, Serving: true},
+				{Kind: Host, Lost: true},
+				{Kind: Namespace, Early: true},
+				{Kind: Alias},
+				{Kind: Name},
 			}},
 			{Topic: Topic{Kind: BaseTopic}, Mode: Delta},
 			{Topic: Topic{Kind: NodeTopic}, Mode: Unchanged},
@@ -112,7 +112,7 @@ func BenchmarkFrame(b *testing.B) {
 	records := make([]Record, 100)
 	for i := range records {
 		records[i] = Record{
-			Key:   Key{Kind: Instance, NS: "default", Svc: "web", ID: fmt.Sprint("web-", i)},
+			Kind: Instance, NS: "default", Svc: "web", ID: fmt.Sprint("web-", i),
 			Value: bytes.Repeat([]byte("v"), 250), Health: bytes.Repeat([]byte("h"), 60),
 			Lease: 1 << 60, Serving: true, Addr: "192.0.2.1", Registered: 1000, Rev: 2000,
 		}

@@ -75,7 +75,7 @@ func withFaults(t *testing.T, tab *budget.Tab, test func(r *faultyRig)) {
 	synctest.Test(t, func(t *testing.T) {
 		h := hub.New()
 		m := membertest.Open(t, h.Register)
-		r := &faultyRig{rig: rig{T: t, client: m.Client(t)}, hub: h}
+		r := &faultyRig{T: t, client: m.Client(t), hub: h}
 		c, err := catalog.Open(t.Context(), catalog.Config{Source: laggingSource{r}, OnChange: h.Changed})
 		must.Do(t, err)
 		defer c.Close()

@@ -19,7 +19,7 @@ func (s site) policy(v *catalog.ServiceView) *follow.Record {
 		return nil
 	}
 	return &follow.Record{
-		Key:   follow.Key{Kind: follow.Policy, DC: s.dc, NS: v.NS, Svc: v.Name},
+		Kind: follow.Policy, DC: s.dc, NS: v.NS, Svc: v.Name,
 		Value: v.Policy.Encode(), PolicyRev: v.PolicyRev(),
 	}
 }
@@ -48,14 +48,16 @@ func (s site) host(node string) *follow.Record {
 	if !ok {
 		return nil
 	}
-	return &follow.Record{Key: follow.Key{Kind: follow.Host, DC: s.dc, ID: node}, Addr: h.Addr, Lost: h.Lost, Details: h.Details().Encode()}
+	return &follow.Record{
+		Kind: follow.Host, DC: s.dc, ID: node, Addr: h.Addr, Lost: h.Lost, Details: h.Details().Encode(),
+	}
 }
 
 func (s site) namespace(ns string) *follow.Record {
 	if !s.HasNamespace(ns) {
 		return nil
 	}
-	return &follow.Record{Key: follow.Key{Kind: follow.Namespace, DC: s.dc, NS: ns}}
+	return &follow.Record{Kind: follow.Namespace, DC: s.dc, NS: ns}
 }
 
 func (s site) alias(v *catalog.ServiceView, alias string) *follow.Record {
@@ -63,7 +65,7 @@ func (s site) alias(v *catalog.ServiceView, alias string) *follow.Record {
 		return nil
 	}
 	return &follow.Record{
-		Key:       follow.Key{Kind: follow.Alias, DC: s.dc, NS: v.NS, Svc: v.Name, ID: alias},
+		Kind: follow.Alias, DC: s.dc, NS: v.NS, Svc: v.Name, ID: alias,
 		PolicyRev: v.PolicyRev(),
 	}
 }
@@ -78,7 +80,7 @@ func (s site) name(n catalog.ServiceName) *follow.Record {
 
 func (s site) summary(v catalog.ServiceSummary) *follow.Record {
 	summary, _ := json.Marshal(v) // plain values always marshal
-	return &follow.Record{Key: follow.Key{Kind: follow.Name, DC: s.dc, NS: v.NS, Svc: v.Name}, Value: summary}
+	return &follow.Record{Kind: follow.Name, DC: s.dc, NS: v.NS, Svc: v.Name, Value: summary}
 }
 
 // addrOf returns the address of a host, or "".

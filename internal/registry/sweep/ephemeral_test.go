@@ -30,7 +30,7 @@ func newAbsenceRig(t *testing.T) *absenceRig {
 		t.Fatal(err)
 	}
 	r := &absenceRig{t: t, m: m, now: time.Unix(1e9, 0)}
-	id := &enroll.Identity{Kind: enroll.Agent, Name: "h", Key: enroll.Sum(nil), Rights: enroll.Rights{Ephemeral: time.Minute}}
+	id := &enroll.Identity{Kind: enroll.Agent, Name: "h", Key: enroll.Sum(nil), Ephemeral: time.Minute}
 	r.apply(machine.Enrollment, (&auth.Change{Add: id}).Encode())
 	r.lease, _ = keyspace.HostLeases(r.identity().Number)
 	return r

@@ -12,7 +12,6 @@ import (
 
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/journal"
-	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node"
@@ -36,7 +35,7 @@ func testSilence(t *testing.T, name string, test func(f *fixture)) {
 			f := &fixture{T: t, limits: defaultLimits, suspectTime: testSuspectTime}
 			f.member = membertest.OpenWithSuspects(t, node.SuspectConfig{
 				Below: registry.Leased(), Mark: registry.SuspectMark, Keep: testSuspectTime,
-				Breaker:  lease.Breaker{Share: 0.15, Least: 20, Owners: 2, Hosts: 3},
+				Share: 0.15, Least: 20, Owners: 2, Hosts: 3,
 				HostOf:   func(key, _ []byte) string { return path.Base(string(key)) },
 				Departed: MustExpire,
 			})

@@ -165,7 +165,7 @@ func readGolden(t *testing.T) (all []recorded) {
 
 func readLine(all *[]recorded, line string) error {
 	if name, ok := strings.CutPrefix(line, "program "); ok {
-		*all = append(*all, recorded{Program: Program{Name: name}})
+		*all = append(*all, recorded{Name: name})
 		return nil
 	}
 	if len(*all) == 0 {

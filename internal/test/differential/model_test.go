@@ -46,8 +46,7 @@ func (m *model) check(s *server, step Step, request, response proto.Message, ref
 	want, err := m.state.Apply(request)
 	text := ""
 	if err != nil {
-		var e rpctypes.EtcdError
-		if errors.As(err, &e) {
+		if e, ok := errors.AsType[rpctypes.EtcdError](err); ok {
 			text = fmt.Sprintf("%v: %s", e.Code(), e.Error())
 		} else {
 			text = err.Error()

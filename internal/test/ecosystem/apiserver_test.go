@@ -147,8 +147,7 @@ func (r *statusError) Error() string { return fmt.Sprintf("%d: %s", r.code, r.te
 
 // statusCode returns the HTTP status in err, or 0 if err is not a statusError.
 func statusCode(err error) int {
-	var r *statusError
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[*statusError](err); ok {
 		return r.code
 	}
 	return 0

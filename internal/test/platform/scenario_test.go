@@ -248,8 +248,7 @@ func (w *world) pause(d time.Duration) {
 	select {
 	case <-time.After(d):
 	case <-w.ctx.Done():
-		var f *failure
-		if errors.As(context.Cause(w.ctx), &f) {
+		if f, ok := errors.AsType[*failure](context.Cause(w.ctx)); ok {
 			panic(f)
 		}
 		w.must(w.ctx.Err())

@@ -157,11 +157,12 @@ func (p *Production) Members() []*Host { return []*Host{p.Host("m1"), p.Host("m2
 // the space around it.
 func (p *Production) Ctl(args ...string) string {
 	p.t.Helper()
-	code := "muster ctl"
+	var code strings.Builder
+	code.WriteString("muster ctl")
 	for _, arg := range args {
-		code += " " + quote(arg)
+		code.WriteString(" " + quote(arg))
 	}
-	return strings.TrimSpace(p.Host("laptop").Run(code))
+	return strings.TrimSpace(p.Host("laptop").Run(code.String()))
 }
 
 // Config returns the settings with which the test's process connects to m1, m2 and m3 as the

@@ -30,7 +30,7 @@ func NewServer(tb testing.TB, binary, host, name string, args ...string) *Server
 	home, err := os.MkdirTemp("", "muster-member-") //nolint:usetesting // it is kept if the test fails
 	check(tb, err)
 	s := &Server{
-		Member: Member{Name: name, Dir: filepath.Join(home, "data"), Client: FreeAddrOn(tb, host), Peer: FreeAddrOn(tb, host)},
+		Name: name, Dir: filepath.Join(home, "data"), Client: FreeAddrOn(tb, host), Peer: FreeAddrOn(tb, host),
 		Daemon: *NewDaemon(name),
 		DNS:    FreeAddrOn(tb, host), Program: binary, Args: args, subcommand: []string{"server"},
 	}

@@ -97,7 +97,7 @@ func instance(value string) (data []byte, lease int64, err error) {
 	words, more, _ := strings.Cut(value, "{")
 	fields := map[string]any{"endpoints": "none"}
 	var endpoints []any
-	for _, word := range strings.Fields(words) {
+	for word := range strings.FieldsSeq(words) {
 		switch name, v, _ := strings.Cut(word, "="); name {
 		case "lease":
 			lease, err = strconv.ParseInt(v, 16, 64)

@@ -62,7 +62,7 @@ type report struct {
 
 func main() {
 	slowest := flag.Int("slowest", 0, "list this many of the slowest packages and tests")
-	together := flag.Bool("start-together", false, "give out no slot until all packages are ready; all must run at once")
+	together := flag.Bool("start-together", false, "give out no slot until every package is ready")
 	flag.Parse()
 	total, err := strconv.Atoi(flag.Arg(0))
 	if err != nil || flag.NArg() != 1 {

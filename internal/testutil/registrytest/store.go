@@ -164,8 +164,7 @@ func (s *Store) Txn(_ context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error
 }
 
 func toStatusError(err error) error {
-	var e rpctypes.EtcdError
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[rpctypes.EtcdError](err); ok {
 		return status.Error(e.Code(), e.Error())
 	}
 	return err

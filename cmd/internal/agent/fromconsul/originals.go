@@ -25,7 +25,7 @@ func (h host) originals() (all []consuldef.Original, problems []string) {
 		}
 		listed.dropDefaultWeights()
 		services[id] = &consuldef.Original{
-			Subject:    consuldef.Subject{Kind: consuldef.KindService, Service: id},
+			Kind: consuldef.KindService, Service: id,
 			Incomplete: !isListed || !isSaved, Written: saved.written, Definition: encode(listed),
 		}
 	}
@@ -67,7 +67,7 @@ func (h host) originals() (all []consuldef.Original, problems []string) {
 
 func (h host) reportOf(c check, isListed bool) consuldef.Original {
 	o := consuldef.Original{
-		Subject:    consuldef.Subject{Kind: consuldef.KindReport, Service: c.ServiceID, Check: c.CheckID},
+		Kind: consuldef.KindReport, Service: c.ServiceID, Check: c.CheckID,
 		Incomplete: !isListed, Written: h.savedReports[c.CheckID].written, Status: c.Status, Text: c.Output,
 	}
 	if c.ServiceID != "" {

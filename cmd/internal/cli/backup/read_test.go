@@ -198,7 +198,7 @@ func TestRestoreRevokesAReplacedAdminProfileAndNamesEveryDeletedUser(t *testing.
 	addAdmin := func(name, key string) {
 		change(auth.Change{Add: &enroll.Identity{
 			Kind: enroll.Client, Name: name, Key: enroll.Sum([]byte(key)),
-			Rights: enroll.Rights{Roles: []string{auth.Root}},
+			Roles: []string{auth.Root},
 		}})
 	}
 	addAdmin("admin-on-m1", "lost")

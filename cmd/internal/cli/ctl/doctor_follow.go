@@ -74,7 +74,7 @@ func (v *invocation) followProblems(ctx context.Context, delay time.Duration, co
 }
 
 func unreachable(err error) inspect.Problems {
-	return inspect.Problems{Head: inspect.Head{Stale: true}, Problems: []problem.Problem{{
+	return inspect.Problems{Stale: true, Problems: []problem.Problem{{
 		ID: unreachableID, Kind: problem.Cluster, Severity: problem.Critical,
 		Problem: phrase.Phrase{Text: "The cluster cannot be checked."},
 		Cause:   phrase.Phrase{Text: message(err)},

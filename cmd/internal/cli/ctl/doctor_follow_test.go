@@ -28,7 +28,7 @@ func TestFollowerReportsEachChangeOnce(t *testing.T) {
 		f := follower{delay: 3 * time.Second, known: map[string]*followed{}}
 		var got []string
 		for i, poll := range polls {
-			list := inspect.Problems{Head: inspect.Head{Stale: poll == '?' || poll == 'W'}}
+			list := inspect.Problems{Stale: poll == '?' || poll == 'W'}
 			switch poll {
 			case 'w', 'W':
 				list.Problems = []problem.Problem{{ID: "service_down/web", Severity: problem.Warning, Service: "web"}}

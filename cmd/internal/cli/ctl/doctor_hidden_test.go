@@ -45,7 +45,7 @@ func TestDoctorDoesNotSayThatAllIsWellWhileProblemsMayBeHidden(t *testing.T) {
 		{inspect.Problems{HiddenCritical: 2}, "Critical problems that your roles do not let you see: 2."},
 		{inspect.Problems{HiddenCritical: 2, Problems: warning}, "The cluster itself is working. Problems that " +
 			"need attention: 1.\nCritical problems"},
-		{inspect.Problems{HiddenCritical: 2, Head: inspect.Head{Stale: true}}, "The check was incomplete.\nCrit"},
+		{inspect.Problems{HiddenCritical: 2, Stale: true}, "The check was incomplete.\nCrit"},
 	} {
 		d := diagnosis{summary: "All is well"}
 		d.addProblems(c.list, nil)

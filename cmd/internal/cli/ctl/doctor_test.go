@@ -369,7 +369,7 @@ func TestDoctorReportsWorstProblemOfEachCopy(t *testing.T) {
 		"warning":           {linkstate.Cursor{Heard: now, Warnings: []string{"expires soon"}}, "eu has problems", "expires soon"},
 		"holding":           {linkstate.Cursor{Heard: now, To: "x/", Replaced: now}, "eu in x/ may contain obsolete entries", "--accept-source"},
 	} {
-		found := copyFindings([]linkstate.Copy{{DC: "us", Cursor: linkstate.Cursor{Heard: now}}, {DC: "eu", Cursor: c.Cursor}}, now)
+		found := copyFindings([]linkstate.Copy{{DC: "us", Heard: now}, {DC: "eu", Cursor: c.Cursor}}, now)
 		if len(found) != min(len(c.problem), 1) {
 			t.Errorf("%s: %v", name, found)
 		}

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -109,11 +110,15 @@ func refuseToEmpty(name, prefix string, skipped []keysync.Skipped) error {
 			return nil
 		}
 	}
-	text := fmt.Sprintf("there are no keys to export under %q, so %s was not replaced", prefix, name)
+	var text strings.Builder
+	fmt.Fprintf(&text, "there are no keys to export under %q, so %s was not replaced", prefix, name)
 	for _, s := range skipped {
-		text += fmt.Sprintf("; skipped %s (%s)", keysync.Keys(s.Count), s.Reason.Explain())
+		fmt.Fprintf(&text, "; skipped %s (%s)", keysync.Keys(s.Count), s.Reason.Explain())
 	}
-	return &failure{code: exitError, text: text, hint: "check the prefix and the cluster; to save an empty export, name a new file"}
+	return &failure{
+		code: exitError, text: text.String(),
+		hint: "check the prefix and the cluster; to save an empty export, name a new file",
+	}
 }
 
 // writePrivateFile replaces a file atomically with one that only its owner can read. It follows

@@ -54,13 +54,14 @@ command.`,
 			case len(args) == 0:
 				return nil, badArgs("member name not provided")
 			case len(args) > 1:
-				text := "too many arguments"
+				var text strings.Builder
+				text.WriteString("too many arguments")
 				for _, s := range args {
 					if strings.HasPrefix(strings.ToLower(s), "http") {
-						text += ", did you mean --peer-urls=" + s
+						text.WriteString(", did you mean --peer-urls=" + s)
 					}
 				}
-				return nil, &failure{code: exitArgs, text: text, hint: advisePeerURLs(v, args)}
+				return nil, &failure{code: exitArgs, text: text.String(), hint: advisePeerURLs(v, args)}
 			case peerURLs == "":
 				return nil, badArgs("member peer urls not provided")
 			}

@@ -177,11 +177,11 @@ func (r nodeResult) simple(t *text) {
 func (r nodeResult) fields(t *text) {
 	t.printf("\"Revision\" : %d\n", r.Revision)
 	for _, row := range r.rows() {
-		name := ""
+		var name strings.Builder
 		for word := range strings.FieldsSeq(row[0]) {
-			name += strings.ToUpper(word[:1]) + word[1:]
+			name.WriteString(strings.ToUpper(word[:1]) + word[1:])
 		}
-		t.printf("%q : %q\n", name, row[1])
+		t.printf("%q : %q\n", name.String(), row[1])
 	}
 }
 

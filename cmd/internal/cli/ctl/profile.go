@@ -52,7 +52,7 @@ func profileListCommand(g *globals) *cobra.Command {
 			}
 			list := profilesResult{Profiles: []profileRow{}}
 			for _, dir := range dirs {
-				row := profileRow{profileResult: profileResult{Name: profile.Name(dir), Directory: dir}, Active: dir == active}
+				row := profileRow{Name: profile.Name(dir), Directory: dir, Active: dir == active}
 				if opened, err := profile.OpenClient(dir); err != nil {
 					row.Problem = err.Error()
 				} else {

@@ -51,7 +51,7 @@ func sampleLists(name, prose string) map[string]columns.Table {
 			{ID: name, Status: "CRITICAL", Node: "h1", Endpoints: []string{"http://10.0.0.1:80"}, Reason: prose},
 		}},
 		"hosts": nodesResult{Nodes: []nodeLine{{name, 1, len(name), "up", "10.0.0.1", "0.9.0", true}}},
-		"links": newLinksResult([]linkstate.Copy{{DC: name, Cursor: linkstate.Cursor{Error: prose}}}, now),
+		"links": newLinksResult([]linkstate.Copy{{DC: name, Error: prose}}, now),
 		"dns":   recordList{{name + ".", "A", "10.0.0.5", 60, "/skydns/internal/muster/db/a-1"}},
 		"locks": locksResult{[]lockLine{{
 			Name: decodedText(name), Kind: "lock", HolderCount: 1, WaiterCount: 12,

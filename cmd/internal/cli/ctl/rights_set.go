@@ -120,7 +120,7 @@ func set[T enroll.Role | enroll.Rights](
 	ctx context.Context, v *invocation, m enrolladmin.Setter[T],
 	r enroll.SetRequest[T], kind, name string, describe func(*T) []string,
 ) (setResult, error) {
-	done := setResult{Name: name, setEffect: setEffect{subject: kind + " " + name}}
+	done := setResult{Name: name, subject: kind + " " + name}
 	response, err := callEnrollment(ctx, v, m, r)
 	if err != nil {
 		return done, err

@@ -196,7 +196,7 @@ func printAddedRole(v *invocation, name string, d settings.Difference) error {
 		verb = "changed"
 	}
 	if v.g.format == "json" || v.g.format == "fields" {
-		return v.print(setResult{Name: name, setEffect: setEffect{Difference: d}, Running: []string{}})
+		return v.print(setResult{Name: name, Difference: d, Running: []string{}})
 	}
 	return v.print(confirmation[*pb.AuthRoleAddResponse]("Role " + name + " " + verb)(&pb.AuthRoleAddResponse{}))
 }

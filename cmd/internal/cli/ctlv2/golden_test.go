@@ -59,7 +59,7 @@ func TestRequestsAndOutputMatchEtcdctl(t *testing.T) {
 	}
 	binary, server, recording := strings.Cut(os.Getenv("MUSTER_CTLV2_RECORD"), " ")
 	var recorded strings.Builder
-	for _, text := range strings.Split(strings.TrimSuffix(strings.TrimPrefix(string(golden), "$ "), "\n"), "\n$ ") {
+	for text := range strings.SplitSeq(strings.TrimSuffix(strings.TrimPrefix(string(golden), "$ "), "\n"), "\n$ ") {
 		b := parseBlock(text + "\n")
 		if recording {
 			b.exchanges = nil

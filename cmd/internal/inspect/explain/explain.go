@@ -98,8 +98,8 @@ type builder struct {
 
 func newBuilder(src Source) *builder {
 	return &builder{
-		Source: src, window: window{floor: max(src.Store.CompactRev(), 1), size: src.Limit},
-		Timeline: Timeline{Summary: []Finding{}, Events: []Event{}, Bounds: []phrase.Phrase{}},
+		Source: src, floor: max(src.Store.CompactRev(), 1), size: src.Limit,
+		Summary: []Finding{}, Events: []Event{}, Bounds: []phrase.Phrase{},
 	}
 }
 

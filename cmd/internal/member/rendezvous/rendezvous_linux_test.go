@@ -50,7 +50,10 @@ const (
 
 func newSet(t *testing.T, secure bool) *set {
 	t.Parallel()
-	s := &set{T: t, Settings: Settings{Port: 12382, Enroll: secure}, dir: t.TempDir(), network: fmt.Sprintf("127.%d.%d.", 1+rand.N(250), rand.N(250))}
+	s := &set{
+		T: t, Port: 12382, Enroll: secure, dir: t.TempDir(),
+		network: fmt.Sprintf("127.%d.%d.", 1+rand.N(250), rand.N(250)),
+	}
 	s.check(os.WriteFile(filepath.Join(s.dir, "token"), []byte("0123456789abcdef"), 0o600))
 	t.Cleanup(func() { s.stop(0, 1, 2) })
 	return s

@@ -166,7 +166,7 @@ func patience(ctx context.Context) time.Duration {
 
 // try performs the exchange with one address. It signals verified before it sends the request.
 func (r *round) try(ctx context.Context, address string, cert *tls.Certificate, verified chan<- struct{}) attempt {
-	a := attempt{Result: Result{Address: address}}
+	a := attempt{Address: address}
 	conn, err := dial(ctx, address, cert, func(c Chain) bool { return c.DescendsFrom(r.pins...) })
 	if err != nil {
 		a.err = err

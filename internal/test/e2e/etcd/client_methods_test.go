@@ -209,8 +209,8 @@ func TestEveryEtcdClientMethodWorks(t *testing.T) {
 		reflect.TypeFor[clientv3.KV](), reflect.TypeFor[clientv3.Watcher](), reflect.TypeFor[clientv3.Lease](),
 		reflect.TypeFor[clientv3.Cluster](), reflect.TypeFor[clientv3.Maintenance](), reflect.TypeFor[clientv3.Auth](),
 	} {
-		for i := range api.NumMethod() {
-			if name := api.Name() + "." + api.Method(i).Name; !called[name] {
+		for method := range api.Methods() {
+			if name := api.Name() + "." + method.Name; !called[name] {
 				t.Errorf("%s is never called: add a row for it", name)
 			}
 		}

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
-	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
@@ -88,7 +87,7 @@ func TestRestoreAndStartUnderEtcdToolNames(t *testing.T) {
 			t.Fatalf("%s: %v: %s", tool, s, p.Log())
 		}
 		client := harness.FreePort(t)
-		m := &harness.Member{Member: cluster.Member{Name: name, Client: client}}
+		m := &harness.Member{Name: name, Client: client}
 		m.Process = harness.Start(t, old.Output, home, nil, filepath.Join(home, "etcd"), "--name="+name,
 			"--unsafe-no-fsync", "--dns-listen=",
 			"--listen-client-urls=http://"+client, "--advertise-client-urls=http://"+client, "--listen-peer-urls=http://127.0.0.1:0")

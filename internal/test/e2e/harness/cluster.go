@@ -142,7 +142,7 @@ func DistinctHashes(t *testing.T, endpoints []string, revision int64) map[string
 		t.Fatalf("hashkv: %s", r.Stderr)
 	}
 	all := map[string]bool{}
-	for _, line := range strings.Split(strings.TrimSpace(r.Stdout), "\n") {
+	for line := range strings.SplitSeq(strings.TrimSpace(r.Stdout), "\n") {
 		fields := strings.Split(line, ", ")
 		if len(fields) < 2 {
 			t.Fatalf("unexpected hashkv output %q", line)

@@ -83,7 +83,7 @@ func RequireRefusal(t *testing.T, r Result, code int, wants ...string) {
 		t.Errorf("exit code %d, want %d", r.Code, code)
 	}
 	var plain []string
-	for _, line := range strings.Split(strings.TrimSpace(r.Stderr), "\n") {
+	for line := range strings.SplitSeq(strings.TrimSpace(r.Stderr), "\n") {
 		var entry struct{ Level, Msg string }
 		switch {
 		case strings.HasPrefix(line, "time="): // a log line of the sidecar

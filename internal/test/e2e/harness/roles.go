@@ -109,11 +109,13 @@ func (x *RoleMatrix) requireNoSecret(t *testing.T, request, response string) {
 // protected describes everything that neither role may change.
 func (x *RoleMatrix) protected(t *testing.T) string {
 	admin := x.clients["default"]
-	text := x.Ctl(t, "settings") + x.Ctl(t, "token", "list") + x.Ctl(t, "member", "list") + x.Ctl(t, "alarm", "list")
+	var text strings.Builder
+	text.WriteString(x.Ctl(t, "settings") + x.Ctl(t, "token", "list"))
+	text.WriteString(x.Ctl(t, "member", "list") + x.Ctl(t, "alarm", "list"))
 	for _, key := range []string{secretKey, "/" + secretKey, matrixInstance} {
-		text += fmt.Sprintln(key, admin.Get(t, key).GetModRevision())
+		fmt.Fprintln(&text, key, admin.Get(t, key).GetModRevision())
 	}
-	return text + fmt.Sprint(Must[*pb.AuthStatusResponse](t)(
+	return text.String() + fmt.Sprint(Must[*pb.AuthStatusResponse](t)(
 		pb.NewAuthClient(admin).AuthStatus(t.Context(), &pb.AuthStatusRequest{})).AuthRevision)
 }
 

@@ -225,7 +225,7 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*harness.Member
 		harness.Start(t, program.NewOutput(), t.TempDir(), nil, harness.Muster, "agent",
 			"--endpoints="+c.Members[0].Client,
 			"--data-dir=agent", "--node-name=h1", "--node-addr=127.0.0.1", "--http-listen="+addr)
-		watch(&harness.Member{Member: cluster.Member{Client: addr}})
+		watch(&harness.Member{Client: addr})
 		c.Members[0].Kill()
 		return []string{"MusterAgentProblem"}
 	},
@@ -235,7 +235,7 @@ var alertScenarios = map[string]func(t *testing.T, watch func(...*harness.Member
 		harness.Start(t, program.NewOutput(), t.TempDir(), nil, harness.Muster, "agent",
 			"--enroll-file="+c.TokenFile(t, "--for=agent"),
 			"--data-dir=agent", "--node-name=h1", "--node-addr=127.0.0.1", "--http-listen="+addr)
-		watch(&harness.Member{Member: cluster.Member{Client: addr}})
+		watch(&harness.Member{Client: addr})
 		c.Members[0].Kill()
 		return []string{"MusterCertificateExpiring", "MusterRenewalFailing"}
 	},

@@ -337,7 +337,7 @@ func (s heavySpec) run() (h2load.Report, error) {
 		return h2load.Report{}, err
 	}
 	return h2load.Run(context.Background(), h2load.Config{
-		Addrs: []string{s.Addr}, Access: h2load.Access{Token: s.Token}, Conns: min(60, s.Clients), Clients: s.Clients,
+		Addrs: []string{s.Addr}, Token: s.Token, Conns: min(60, s.Clients), Clients: s.Clients,
 		Method: method, Duration: s.Duration, Timeout: time.Minute, Begin: func() { fmt.Println(heavyBegun) },
 		Next: func(int) func(int, []byte) []byte {
 			return func(_ int, dst []byte) []byte { return append(dst, message...) }

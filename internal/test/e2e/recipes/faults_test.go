@@ -191,7 +191,7 @@ func readReports(t *testing.T, clients []*recipeClient) *recipeReports {
 	r := &recipeReports{work: newWorkReports(), progress: progress{}, transfers: transfers{}}
 	for _, rc := range clients {
 		open := map[string]*recipeTurn{}
-		for _, line := range strings.Split(rc.Log(), "\n") {
+		for line := range strings.SplitSeq(rc.Log(), "\n") {
 			var e recipeEvent
 			if !strings.HasPrefix(line, `{"event"`) {
 				continue // skip lines that are not events, such as the SDK's log output

@@ -13,7 +13,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
-	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
@@ -119,7 +118,7 @@ func TestHashTieSuspendsServiceUntilDivergedLeaderStops(t *testing.T) {
 	harness.AlterCheckpoint(t, odd, harness.TrueValue, harness.ForgedValue)
 
 	// With the third member down, neither hash has a majority.
-	two := &harness.Cluster{Cluster: cluster.Cluster{Members: []*harness.Member{odd, other}}}
+	two := &harness.Cluster{Members: []*harness.Member{odd, other}}
 	for _, m := range two.Members {
 		m.Launch(t)
 	}

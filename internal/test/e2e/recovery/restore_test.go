@@ -7,7 +7,6 @@ import (
 
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
-	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
@@ -45,7 +44,7 @@ func TestADirectoryRestoredWithTheServersFlagsStartsWithThem(t *testing.T) {
 				"server", "--data-dir=" + dir, "--listen-client-urls=http://" + client, "--dns-listen=", "--unsafe-no-fsync",
 				"--initial-advertise-peer-urls=" + strings.Join(server.Default().ListenPeerURLs, ","), "--listen-peer-urls=http://127.0.0.1:0",
 			}, flags...)
-			m := &harness.Member{Member: cluster.Member{Name: name, Client: client}}
+			m := &harness.Member{Name: name, Client: client}
 			m.Process = harness.Start(t, old.Output, home, nil, harness.Muster, args...)
 			m.AwaitReady(t)
 			r := harness.RunProgram(t, nil, "", harness.Muster, "ctl", "--endpoints", client,

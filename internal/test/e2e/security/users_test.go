@@ -16,7 +16,6 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
-	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
@@ -71,7 +70,7 @@ func TestUsersAreReplicatedAndIncludedInSnapshots(t *testing.T) {
 		requireNowhere(t, m.Dir, password, login.Token[:40])
 	}
 	client := harness.FreePort(t)
-	m := &harness.Member{Member: cluster.Member{Name: "restored", Client: client}}
+	m := &harness.Member{Name: "restored", Client: client}
 	m.Process = harness.Start(t, c.Members[0].Output, t.TempDir(), nil, harness.Muster, "server", "--data-dir="+dir,
 		"--listen-client-urls=http://"+client,
 		"--listen-peer-urls=http://127.0.0.1:0", "--initial-advertise-peer-urls=http://127.0.0.1:2380", "--dns-listen=")

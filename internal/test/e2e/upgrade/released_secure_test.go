@@ -326,7 +326,7 @@ func (s *secureSite) recordRestoredCluster() {
 	s.run(plainCtl + "put crowd/a 1") // the interrupted recovery must keep it
 	s.run("ctl --endpoints=" + plainMember + " snapshot save plain.db")
 
-	registerAt(t, "", &harness.Member{Member: cluster.Member{Client: plainMember}}, "lost", "10.0.0.9", "1h")
+	registerAt(t, "", &harness.Member{Client: plainMember}, "lost", "10.0.0.9", "1h")
 	s.write("h3/agent.yaml", fmt.Sprintf(secureAgentConfig, 3)+"endpoints: ["+plainMember+"]\n")
 	h3 := s.agent("h3", "")
 	harness.AwaitAddresses(t, "127.0.0.1:8603", "lost.svc.muster.internal", "10.0.0.9")
@@ -451,7 +451,7 @@ func (s *secureSite) openSecureCluster(release string) {
 	if me.User != "anne" {
 		t.Errorf("the saved login: got %+v", me)
 	}
-	h := harness.DialWithCert(t, &harness.Member{Member: cluster.Member{Client: secureMember}},
+	h := harness.DialWithCert(t, &harness.Member{Client: secureMember},
 		s.adminTLS()).HostRecord(t, "h1")
 	if !slices.Contains(h.Services, "web") {
 		t.Errorf("the record %s: got %+v", hostrecord.HostKey("h1"), h)

@@ -74,7 +74,7 @@ func (s *secureSite) recordRollout() {
 func (s *secureSite) recordDrainedSidecar(cl *clientv3.Client) *harness.Process {
 	sidecar := s.start("", "registrar run --endpoints="+plainMember+" --data-dir=sidecar --name=shop --id=b "+
 		"--addr=127.0.0.1 --port=8080 --check=tcp:"+plainMember+" -- sleep 600")
-	registerAt(s.T, "", &harness.Member{Member: cluster.Member{Client: plainMember}}, "shop", "10.0.0.9", "1h")
+	registerAt(s.T, "", &harness.Member{Client: plainMember}, "shop", "10.0.0.9", "1h")
 	harness.Eventually(s.T, "the sidecar is healthy", func() bool {
 		kvs := harness.Get(s.T, cl, sidecarKey).Kvs
 		if len(kvs) == 0 {

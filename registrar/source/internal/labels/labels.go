@@ -172,11 +172,11 @@ func put(section *yamlfile.Value, path, text string) {
 		i := slices.IndexFunc(section.Fields, func(f yamlfile.Field) bool { return f.Name == name && f.Kind == yamlfile.Section })
 		if i < 0 {
 			i = len(section.Fields)
-			section.Fields = append(section.Fields, yamlfile.Field{Name: name, Value: yamlfile.Value{Kind: yamlfile.Section}})
+			section.Fields = append(section.Fields, yamlfile.Field{Name: name, Kind: yamlfile.Section})
 		}
 		section, name = &section.Fields[i].Value, key
 	}
-	section.Fields = append(section.Fields, yamlfile.Field{Name: name, Value: yamlfile.Value{Kind: yamlfile.Text, Text: text}})
+	section.Fields = append(section.Fields, yamlfile.Field{Name: name, Kind: yamlfile.Text, Text: text})
 }
 
 // decode decodes labels like the fields of a service file. It removes line numbers from errors.

@@ -1,5 +1,5 @@
-// Package brokerload compares Muster's topics and queues with a message broker. The program in
-// ../jetstream supplies the broker and calls [Main]; Muster's binary does not link this package.
+// Package brokerload, which may change in any release, compares Muster's topics and queues with a
+// message broker. The program in ../jetstream supplies the broker and calls [Main].
 //
 // Each load is written once, against [Client]. A run sends messages for a fixed time and ends when
 // the last has arrived. It fails if a message is lost or repeated, or if a topic reorders the

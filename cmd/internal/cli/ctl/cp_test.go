@@ -24,8 +24,9 @@ func TestCopyAndMove(t *testing.T) {
 	r.expectKeys("/", "/app/1 v /app/2 v /apple v /new/1 v /new/2 w")
 
 	r.ok("mv --prefix /app/ /new/ --overwrite", "Moved 2 keys from /app/ to /new/ (1 overwritten, 1 already there).\n")
+	r.ok("mv /apple /pear -w json")
 	var got copyResult
-	must.Do(t, json.Unmarshal([]byte(r.ok("mv /apple /pear -w json")), &got))
+	must.Do(t, json.Unmarshal(r.stdout, &got))
 	if got.To != "/pear" || got.Created != 1 || got.Transactions != 1 || got.Revision == 0 {
 		t.Errorf("the result is %+v", got)
 	}

@@ -33,6 +33,7 @@ type syncRig struct {
 	input    string
 	asMuster bool   // run "muster ctl" instead of etcdctl
 	onOutput func() // called before the next command's first output
+	stdout   []byte // of the last command, without the progress that a slow one prints
 }
 
 func (r *syncRig) Write(p []byte) (int, error) {
@@ -40,6 +41,7 @@ func (r *syncRig) Write(p []byte) (int, error) {
 		r.onOutput = nil
 		f()
 	}
+	r.stdout = append(r.stdout, p...)
 	return len(p), nil
 }
 
@@ -47,6 +49,7 @@ func (r *syncRig) Write(p []byte) (int, error) {
 func (r *syncRig) run(ctx context.Context, args string, wantCode int, want ...string) string {
 	r.Helper()
 	var out bytes.Buffer
+	r.stdout = nil
 	cmd, words := Etcdctl(), append([]string{"--endpoints", r.endpoint}, strings.Fields(args)...)
 	if r.asMuster {
 		cmd = Command()
@@ -140,7 +143,9 @@ func testUndoCommands(r *syncRig) {
 
 	r.put("theirs", "/u/later")
 	var result syncResult
-	if err := json.Unmarshal([]byte(r.ok(r.suggested(applied)+" -w json")), &result); err != nil || result.Result.Total() != 3 || len(result.Changes) != 3 || result.Reverse == "" {
+	r.ok(r.suggested(applied) + " -w json")
+	if err := json.Unmarshal(r.stdout, &result); err != nil ||
+		result.Result.Total() != 3 || len(result.Changes) != 3 || result.Reverse == "" {
 		r.Errorf("got %+v and %v", result, err)
 	}
 	r.expectKeys("/u/", "/u/2 new /u/3 new /u/later theirs")

@@ -42,7 +42,7 @@ HELPERS   = $(BIN)/etcdctl $(BIN)/testclock/muster $(shell git cat-file -e $(REL
 
 TEST = GO='$(GO)' BIN='$(BIN)' .ci/test
 
-test: test-$(if $(filter-out 0,$(ALL)),all,short) ## Run the short tests; ALL=1 runs all that this machine can (PKGS=./sdk STAGE=processes)
+test: test-$(if $(filter-out 0,$(ALL)),all,short) ## Run the short tests; ALL=1 runs all that this machine can (PKGS=./sdk, or ALL=1 STAGE=processes)
 
 test-short:
 	@$(TEST) short $(PKGS)

@@ -22,6 +22,9 @@ func serve(mode Mode, q *http.Request) *httptest.ResponseRecorder {
 }
 
 func TestBundleIsUpToDateAndWithinSizeBudget(t *testing.T) {
+	if testing.Short() {
+		t.Skip("compiles the bundler")
+	}
 	// Read the sources, so that `go test` reruns this test when they change instead of using a
 	// cached result.
 	if err := os.CopyFS(t.TempDir(), os.DirFS("ui/src")); err != nil {

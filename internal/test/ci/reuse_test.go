@@ -62,6 +62,7 @@ func TestAResultIsReusedUntilAnInputChanges(t *testing.T) {
 		{"true", false, true},
 		{"echo text > guide.md; echo 'package main' > cmd/muster/other_test.go", false, true},
 		{"git add .; git -c user.name=test -c user.email=test@example.com commit -qm test", false, true},
+		{"chmod +x sdk/client.sh", true, true},
 	}
 	for _, input := range []string{
 		"cmd/muster/main.go", "bin/helper", "sdk/client.sh", "internal/test/a/testdata/input.sh",
@@ -80,5 +81,9 @@ func TestAResultIsReusedUntilAnInputChanges(t *testing.T) {
 		if ran != s.runs || (err == nil) != s.passes {
 			t.Fatalf("%+v: ran %v, with the error %v:\n%s", s, ran, err, out)
 		}
+	}
+
+	if out, err := shell(".ci/test alone ./internal/test/..."); err == nil {
+		t.Errorf("a stage without tests passed:\n%s", out)
 	}
 }

@@ -408,8 +408,8 @@ for i in $(seq 200); do $0 ctl service show web 2> /dev/null | grep -q PASSING &
 
 // Both C libraries query A and AAAA records together. musl fails if either query returns NXDOMAIN.
 func TestGlibcAndMuslResolveAService(t *testing.T) {
-	slot.Parallel(t)
 	program := prereq.MuslLookup(t)
+	slot.Parallel(t)
 	got := runIsolated(t, "getent ahostsv4 web.svc.muster.internal | grep STREAM; "+program+" web.svc.muster.internal")
 	if f := strings.Fields(got); len(f) < 3 || f[0] != "127.0.0.1" || f[len(f)-1] != "127.0.0.1" {
 		t.Errorf("glibc and musl found %q", got)

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -14,6 +15,7 @@ func TestProductionHasAPast(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts real members")
 	}
+	slot.Parallel(t)
 	WithProduction(t, func(p *Production) {
 		laptop := p.Host("laptop")
 		for _, c := range []struct{ past, code, want string }{

@@ -71,7 +71,11 @@ func renameKeys(req any, keys []string) {
 
 func TestPrefixQuotasFollowTheSpecAcrossCheckpoints(t *testing.T) {
 	prefixes := []string{"a/", "a/", "b/", "a", "\xff\xff", "/muster/", "/muster/v1/", "/muster/v1/health/"}
-	for seed := range uint64(120) {
+	seeds := uint64(120)
+	if testing.Short() {
+		seeds = 12
+	}
+	for seed := range seeds {
 		p := newPair(t)
 		raise := machine.Command{Kind: machine.RaiseLevel, Body: machine.EncodeRaiseLevel(machine.Latest)}
 		p.index++

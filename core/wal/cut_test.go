@@ -81,7 +81,11 @@ func TestNoCrashLooksLikeACut(t *testing.T) {
 			return nil
 		})
 	}
-	for length := 3520; length <= 3570; length += 8 {
+	stride := 8
+	if testing.Short() {
+		stride *= 6
+	}
+	for length := 3520; length <= 3570; length += stride {
 		g := &rig{t: t, mem: vfs.NewMem(), allowed: []model{{}}}
 		check := func(disk *vfs.Mem) {
 			_, err := wal.Read(config(disk, 1<<20)) // as after a full disk, or a change of memory

@@ -118,7 +118,11 @@ func TestRandomClustersArePrintedAndRestored(t *testing.T) {
 	r := newRig(t)
 	current := func() []string { return rights(must.Have(r.read(t.Context(), nil))(t).sections) }
 	earlier := []string{r.print()}
-	for seed := range uint64(15) {
+	seeds := uint64(15)
+	if testing.Short() {
+		seeds = 3
+	}
+	for seed := range seeds {
 		random := rand.New(rand.NewPCG(seed, 0))
 		r.disturb(random)
 		printed := r.print()

@@ -141,7 +141,11 @@ func randomPermissions(r *rand.Rand) permissions {
 }
 
 func TestPrintedRolesKeepTheirPermissions(t *testing.T) {
-	for seed := range uint64(3000) {
+	seeds := uint64(3000)
+	if testing.Short() {
+		seeds = 300
+	}
+	for seed := range seeds {
 		r := rand.New(rand.NewPCG(seed, 0))
 		name, want := strings.Repeat(pick(r, awkward...), pick(r, 1, 1, 300)), randomPermissions(r)
 		var text strings.Builder

@@ -27,9 +27,10 @@ func TestScriptsNameTheirOwnInstancesAndTheirSidecars(t *testing.T) {
 
 		r.put("rate", "1")
 		r.env = append(r.env, "MUSTER_KEYS="+r.memberURL)
-		r.start(r.agentURL, harness.Muster, "registrar", "run", "--endpoints", r.memberURL, "--data-dir", r.TempDir(),
-			"--name=job", "--worker", "--node=h2", "--drain-delay=0s",
+		sidecar := r.start(r.agentURL, harness.Muster, "registrar", "run", "--endpoints", r.memberURL,
+			"--data-dir", r.TempDir(), "--name=job", "--worker", "--node=h2", "--drain-delay=0s",
 			"--", r.program, strings.Replace(r.file, "reader", "owner", 1), "rate")
+		defer sidecar.Terminate(r.T, time.Minute) // its command would outlive SIGKILL
 		await("job.default/h2-job web.default/h1-web-checked web/leased")
 		r.put("rate", "2")
 		await("job.default/h2-job")

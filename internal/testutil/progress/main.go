@@ -33,6 +33,7 @@ const quietLimit = 30 * time.Second
 // An event is a line of the input; see "go doc test2json".
 type event struct {
 	Action, Package, Test, Output string
+	Key, Value                    string // of an attribute
 	Elapsed                       float64
 }
 

@@ -66,7 +66,8 @@ func TestSkippedTestsAreCountedWithTheirRemedy(t *testing.T) {
 func TestTheSlowestPackagesAndTestsAreListed(t *testing.T) {
 	const input = `{"Action":"pass","Package":"a","Test":"Quick","Elapsed":1}
 {"Action":"pass","Package":"a","Test":"Parallel/one","Elapsed":7}
-{"Action":"pass","Package":"a","Test":"Parallel/two","Elapsed":6}
+{"Action":"attr","Package":"a","Test":"Parallel/two","Key":"slot-wait","Value":"1m0s"}
+{"Action":"pass","Package":"a","Test":"Parallel/two","Elapsed":66}
 {"Action":"pass","Package":"a","Test":"Parallel"}
 {"Action":"pass","Package":"a","Elapsed":8}
 {"Action":"output","Package":"b","Output":"ok  \tb\t(cached)\n"}

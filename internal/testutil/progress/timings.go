@@ -6,6 +6,9 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
+
+	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
 type timing struct {
@@ -14,9 +17,18 @@ type timing struct {
 }
 
 // timings holds the durations of a run's packages and top-level tests.
-type timings struct{ packages, tests []timing }
+type timings struct {
+	packages, tests []timing
+	waits           map[[2]string]time.Duration // for a slot, by package and test
+}
 
 func (t *timings) add(pkg string, e event) {
+	if e.Action == "attr" && e.Key == slot.WaitAttr {
+		if t.waits == nil {
+			t.waits = map[[2]string]time.Duration{}
+		}
+		t.waits[[2]string{pkg, e.Test}], _ = time.ParseDuration(e.Value) // package slot has formatted it
+	}
 	if e.Action != "pass" && e.Action != "fail" {
 		return
 	}
@@ -27,7 +39,7 @@ func (t *timings) add(pkg string, e event) {
 
 	// A test's own duration excludes its parallel subtests, so the longest of them may stand for it.
 	top, _, _ := strings.Cut(e.Test, "/")
-	t.tests = append(t.tests, timing{pkg + " " + top, e.Elapsed})
+	t.tests = append(t.tests, timing{pkg + " " + top, e.Elapsed - t.waits[[2]string{pkg, e.Test}].Seconds()})
 }
 
 // print lists the n slowest packages and tests.

@@ -22,6 +22,9 @@ import (
 // in a child process must give the child its own directory, because the parent keeps its slot.
 const DirEnv = "MUSTERTEST_SLOTS"
 
+// WaitAttr is the attribute with which a test reports how long it has waited for its slot.
+const WaitAttr = "slot-wait"
+
 const (
 	perCore      = 5
 	pollInterval = 20 * time.Millisecond
@@ -41,10 +44,12 @@ func Parallel(t *testing.T) {
 	}
 	t.Parallel()
 
+	began := time.Now()
 	file, err := take(directory(), perCore*runtime.NumCPU())
 	if err != nil {
 		t.Fatalf("wait for a slot: %v", err)
 	}
+	t.Attr(WaitAttr, time.Since(began).String())
 	held.Store(t.Name(), file)
 	t.Cleanup(func() { release(t.Name()) })
 }

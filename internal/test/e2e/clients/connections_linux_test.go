@@ -132,8 +132,8 @@ func startCallScript(t *testing.T, scheme string, command ...string) callScript 
 		lis = tls.NewListener(lis, &tls.Config{Certificates: []tls.Certificate{pair}})
 		h.env = append(h.env, "MUSTERCTL_CACERT="+pki.Path("ca.crt"))
 	case "unix":
-		dir := harness.Must[string](t)(os.MkdirTemp("",
-			"")) //nolint:usetesting // a test's name may be too long for a socket
+		//nolint:usetesting // a test's name may be too long for a socket
+		dir := harness.Must[string](t)(os.MkdirTemp("", ""))
 		t.Cleanup(func() { os.RemoveAll(dir) })
 		lis, url = listen("unix", dir+"/http"), "unix:"+dir+"/http"
 	}

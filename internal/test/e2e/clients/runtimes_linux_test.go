@@ -44,8 +44,8 @@ func newScriptHost(t *testing.T) *scriptHost {
 	h.env = []string{
 		"PYTHONDONTWRITEBYTECODE=1", "PYTHONPATH=" + harness.Must[string](t)(filepath.Abs("../../../../sdk/python")),
 	}
-	sockets := harness.Must[string](t)(os.MkdirTemp("",
-		"")) //nolint:usetesting // a test's name may be too long for a socket
+	//nolint:usetesting // a test's name may be too long for a socket
+	sockets := harness.Must[string](t)(os.MkdirTemp("", ""))
 	t.Cleanup(func() { os.RemoveAll(sockets) })
 	h.agentSocket = "unix:" + filepath.Join(sockets, "http")
 	h.agent = h.start("", harness.Muster, "agent", "--data-dir", t.TempDir(), "--node-name=h1",

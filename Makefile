@@ -75,12 +75,13 @@ $(BIN)/etcdctl: $(wildcard internal/test/e2e/etcdctl/*)
 $(BIN)/testclock/muster:
 	$(GO) build -buildvcs=false -tags testclock -o $@ ./cmd/muster
 
-SOURCES = $$(git ls-files '*.go' ':!*.pb.go')
+SOURCES = $$(git ls-files --cached --others --exclude-standard '*.go' ':!*.pb.go' | grep -vxFf <(git ls-files --deleted))
+FORMAT_FAILED = echo 'run `make format`' >&2; exit 1
 
 lint: lint-format lint-go ## Check the formatting and layout of Go files, and run their linters
 
 lint-format:
-	@! $(TOOL) gofumpt -l $(SOURCES) | sed 's/$$/ is not formatted: run `make format`/' | grep .
+	@files=$$($(TOOL) gofumpt -l $(SOURCES)) && [ -z "$$files" ] || { echo "$$files"; $(FORMAT_FAILED); }
 	$(GO) run ./internal/testutil/layoutlint $(RELEASE)
 
 lint-go: lint-golangci lint-fix vet-laptops
@@ -89,11 +90,11 @@ lint-golangci:
 	GOGC=400 GOMEMLIMIT=4GiB $(TOOL) golangci-lint run $(PKGS)
 
 lint-fix:
-	@$(GO) fix -diff $(PKGS) || { echo 'run `make format`' >&2; exit 1; }
+	@$(GO) fix -diff $(PKGS) || { $(FORMAT_FAILED); }
 
 format: ## Apply go fix and gofumpt
 	$(GO) fix $(PKGS)
-	$(TOOL) gofumpt -w $(SOURCES)
+	@$(TOOL) gofumpt -w $(SOURCES)
 
 lint-scripts: ## Run ShellCheck on the scripts in .ci and the packages; needs make deps FOR=ecosystem
 	shellcheck $$(git grep -lE '^#!.*sh$$|^# shellcheck shell' .ci deploy/dist/scripts)

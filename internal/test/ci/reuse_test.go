@@ -86,4 +86,8 @@ func TestAResultIsReusedUntilAnInputChanges(t *testing.T) {
 	if out, err := shell(".ci/test alone ./internal/test/..."); err == nil {
 		t.Errorf("a stage without tests passed:\n%s", out)
 	}
+	const failingRoot = `echo 'package m; import "testing"; func TestRoot(t *testing.T) { t.Fail() }' > m_test.go`
+	if out, err := shell(failingRoot + "; .ci/test all ."); err == nil || !strings.Contains(string(out), "TestRoot") {
+		t.Errorf("the root's failing test gave %v:\n%s", err, out)
+	}
 }

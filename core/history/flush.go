@@ -96,7 +96,7 @@ func (l *Log) flush() {
 		l.mu.timer.Stop()
 		l.mu.timer = nil
 	}
-	again, last := l.closeTalliesLocked(), l.mu.state.Last
+	counting, awaiting, last := l.closeTalliesLocked(), l.ageOwnLocked(), l.mu.state.Last
 	l.mu.Unlock()
 	if l.fs == nil {
 		return
@@ -116,37 +116,37 @@ func (l *Log) flush() {
 		l.log.Warn("cannot write the history; the member keeps serving", "error", err)
 	}
 	l.mu.err = err
-	if again || err != nil {
+	if counting || awaiting || err != nil {
 		l.scheduleLocked()
 	}
 }
 
 func (l *Log) flushKind(kind Kind) error {
-	events := l.queuedEvents(kind)
+	l.mu.Lock()
+	events := slices.Clone(l.mu.queue[kind])
+	l.mu.taken[kind] = len(events)
+	l.mu.Unlock()
 	if len(events) == 0 {
 		return nil
 	}
-	if err := (series{l.fs, l.dir, kind}).append(events); err != nil {
-		return err
-	}
+	err := series{l.fs, l.dir, kind}.append(events)
 
 	l.mu.Lock()
-	for _, q := range l.mu.queue[kind][:len(events)] {
-		delete(l.mu.own, q.command)
+	l.mu.taken[kind] = 0
+	if err == nil {
+		l.mu.queue[kind] = append([]Event(nil), l.mu.queue[kind][len(events):]...)
 	}
-	l.mu.queue[kind] = append([]queued(nil), l.mu.queue[kind][len(events):]...)
-	l.unattributed.Store(len(l.mu.own) > 0)
 	l.mu.Unlock()
+	if err != nil {
+		return err
+	}
 	return l.trim(kind)
 }
 
-func (l *Log) queuedEvents(kind Kind) (events []Event) {
+func (l *Log) queuedEvents(kind Kind) []Event {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, q := range l.mu.queue[kind] {
-		events = append(events, l.attributedLocked(q))
-	}
-	return events
+	return slices.Clone(l.mu.queue[kind])
 }
 
 // Expire deletes the events that are older than the retention. Call it about once an hour.

@@ -71,6 +71,45 @@ func TestReplayedCommandsAreRecordedOnce(t *testing.T) {
 	}
 }
 
+// A command's caller supplies its address only after the command has been applied.
+func TestAnAddressIsKeptWheneverTheEventIsWritten(t *testing.T) {
+	for _, when := range []string{"before", "during", "after"} {
+		var l *Log
+		attribute := func(now string) {
+			if l != nil && now == when {
+				l.Attribute(1, "10.0.0.5:1")
+			}
+		}
+		fs := vfs.NewFault(vfs.NewMem(), func(op vfs.Op) error {
+			if op.Kind == vfs.OpSync {
+				attribute("during")
+			}
+			return nil
+		})
+		l = open(t, fs, "/h", Bootstrap)
+		apply(l, 1)
+		attribute("before")
+		l.flush()
+		attribute("after")
+		l.Close()
+
+		if page := expect(t, everything(), "1", open(t, fs, "/h", Restart)); page[0].From != "10.0.0.5:1" {
+			t.Errorf("an address that arrived %s the write was lost: %+v", when, page[0])
+		}
+	}
+}
+
+func TestACommandWithoutACallerIsForgotten(t *testing.T) {
+	l := open(t, vfs.NewMem(), "/h", Bootstrap)
+	apply(l, 1)
+	l.flush()
+	l.flush()
+	l.Attribute(1, "10.0.0.5:1")
+	if page := expect(t, everything(), "1", l); page[0].From != "" || l.unattributed.Load() {
+		t.Errorf("the command still waited for an address: %+v", page[0])
+	}
+}
+
 func TestMembersFillAndNameEachOthersGaps(t *testing.T) {
 	a, b := open(t, vfs.NewMem(), "/h", Bootstrap), open(t, vfs.NewMem(), "/h", Restart)
 	apply(a, 1)

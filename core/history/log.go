@@ -35,14 +35,15 @@ type Log struct {
 	fs      vfs.FS // nil unless the Log is open
 	dir     string
 
-	unattributed atomic.Bool // the queue holds a command that this member proposed
+	unattributed atomic.Bool // mu.own is not empty
 
 	mu struct {
 		sync.Mutex
 		state   state
 		source  series // lets readers find the files while the disk is busy
-		queue   map[Kind][]queued
-		own     map[uint64]string // the client's address for each such command, by ID
+		queue   map[Kind][]Event
+		taken   map[Kind]int // how many events at the start of the queue are being written
+		own     map[uint64]*ownCommand
 		tallies map[Kind]map[tallyKey]*Event
 		outbox  []Event
 		sent    int // how many events have left the outbox
@@ -52,17 +53,13 @@ type Log struct {
 	}
 }
 
-type queued struct {
-	Event
-	command uint64 // its ID, if this member proposed it
-}
-
 type tallyKey struct{ action, detail, user, host string }
 
 // New returns a Log that queues its events until [Log.Open] is called.
 func New(retention time.Duration, log *slog.Logger) *Log {
 	l := &Log{retention: retention, log: log}
-	l.mu.queue, l.mu.own, l.mu.tallies = map[Kind][]queued{}, map[uint64]string{}, map[Kind]map[tallyKey]*Event{}
+	l.mu.queue, l.mu.taken = map[Kind][]Event{}, map[Kind]int{}
+	l.mu.own, l.mu.tallies = map[uint64]*ownCommand{}, map[Kind]map[tallyKey]*Event{}
 	return l
 }
 
@@ -72,7 +69,7 @@ func (l *Log) Add(events ...Event) {
 	defer l.mu.Unlock()
 	for _, e := range events {
 		if slices.Contains(Kinds, e.Kind) {
-			l.enqueueLocked(e, 0)
+			l.enqueueLocked(e)
 		}
 	}
 }
@@ -86,31 +83,12 @@ func (l *Log) AddCommand(at Position, own uint64, events []Event) {
 		return
 	}
 	for _, e := range events {
-		l.enqueueLocked(e, own)
+		l.enqueueLocked(e)
 	}
-}
-
-// Attribute adds the client's address to the events of a command that this member has just proposed.
-func (l *Log) Attribute(command uint64, address string) {
-	if l == nil || !l.unattributed.Load() {
-		return
+	if own != 0 && len(events) > 0 {
+		l.mu.own[own] = &ownCommand{events: slices.Clone(events)}
+		l.unattributed.Store(true)
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if _, ok := l.mu.own[command]; ok {
-		l.mu.own[command] = address
-	}
-}
-
-// attributedLocked returns the event with the address that Attribute has supplied, if any.
-func (l *Log) attributedLocked(q queued) Event {
-	switch address := l.mu.own[q.command]; {
-	case strings.HasPrefix(address, "in-process:"):
-		q.User, q.Automatic = "", true
-	case address != "":
-		q.From = address
-	}
-	return q.Event
 }
 
 // Record records an event that only this member has seen. It sets the time and the ID.
@@ -175,7 +153,7 @@ func (l *Log) closeTalliesLocked() (open bool) {
 }
 
 func (l *Log) shareLocked(e Event) {
-	l.enqueueLocked(e, 0)
+	l.enqueueLocked(e)
 	l.mu.outbox = append(l.mu.outbox, e)
 	if len(l.mu.outbox) > maxOutbox {
 		l.mu.outbox, l.mu.sent = l.mu.outbox[1:], l.mu.sent+1
@@ -192,17 +170,13 @@ func (l *Log) Outbox(cursor, limit int) (events []Event, next int) {
 	return events, cursor + len(events)
 }
 
-func (l *Log) enqueueLocked(e Event, command uint64) {
+func (l *Log) enqueueLocked(e Event) {
 	l.scheduleLocked()
 	if len(l.mu.queue[e.Kind]) >= maxQueued {
 		l.mu.state.addGap(Gap{Cause: Dropped, Kind: e.Kind, From: e.Time, To: e.Time})
 		return
 	}
-	l.mu.queue[e.Kind] = append(l.mu.queue[e.Kind], queued{e.bounded(), command})
-	if command != 0 {
-		l.mu.own[command] = ""
-		l.unattributed.Store(true)
-	}
+	l.mu.queue[e.Kind] = append(l.mu.queue[e.Kind], e.bounded())
 }
 
 func (l *Log) scheduleLocked() {

@@ -70,10 +70,12 @@ $(BIN)/released-%: .ci/last-release .ci/build-version $(shell find internal/test
 $(BIN)/etcdctl: $(wildcard internal/test/e2e/etcdctl/*)
 	$(GO) build -C $(<D) -buildvcs=false -o "$(abspath $@)" .
 
-# The go command knows whether this file is stale.
+# The go command knows whether this file is stale, but touches it even if it is not, which would repeat
+# the tests that use it.
 .PHONY: $(BIN)/testclock/muster
 $(BIN)/testclock/muster:
-	$(GO) build -buildvcs=false -tags testclock -o $@ ./cmd/muster
+	$(GO) build -buildvcs=false -tags testclock -o $@.built ./cmd/muster
+	@cmp -s $@.built $@ || { cp $@.built $@.$$$$ && mv $@.$$$$ $@; }
 
 SOURCES = $$(git ls-files --cached --others --exclude-standard '*.go' ':!*.pb.go' | grep -vxFf <(git ls-files --deleted))
 FORMAT_FAILED = echo 'run `make format`' >&2; exit 1

@@ -197,6 +197,12 @@ func TestBuildIsReproducible(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, name := range files {
+			info, err := os.Stat(name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			// A changed time would repeat the tests that read the file.
+			t.Cleanup(func() { _ = os.Chtimes(name, time.Time{}, info.ModTime()) })
 			if err := os.Chtimes(name, time.Now(), time.Now()); err != nil {
 				t.Fatal(err)
 			}

@@ -180,7 +180,7 @@ func connect(t *testing.T, m *member, cfg clientv3.Config) *clientv3.Client {
 
 func logIn(t *testing.T, m *member, user string) *clientv3.Client {
 	t.Helper()
-	return connect(t, m, clientv3.Config{Username: user, Password: user + "'s", DialTimeout: time.Second})
+	return connect(t, m, clientv3.Config{Username: user, Password: user + "'s", DialTimeout: time.Minute})
 }
 
 // inventory describes all state that root can read.

@@ -26,7 +26,7 @@ const DirEnv = "MUSTERTEST_SLOTS"
 const WaitAttr = "slot-wait"
 
 const (
-	perCore      = 5
+	perCore      = 4
 	pollInterval = 20 * time.Millisecond
 )
 

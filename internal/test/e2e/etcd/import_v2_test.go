@@ -1,7 +1,9 @@
 package etcd
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -12,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
@@ -107,6 +110,15 @@ func (n *listedV2Node) flatten() []string {
 	return lines
 }
 
+// nextChange returns a context for a membership change, once etcd will accept one. etcd 3.4 answers a
+// change before raft counts it as applied, and never answers a further change that arrives in between.
+// A linearizable read needs raft's next step.
+func nextChange(t *testing.T, cl *clientv3.Client) context.Context {
+	t.Helper()
+	harness.Get(t, cl, "any")
+	return harness.Within(t, harness.WaitTimeout)
+}
+
 func TestImportedV2KeysReadAsInEtcd(t *testing.T) {
 	slot.Parallel(t)
 	for _, snapshotCount := range []string{"5", "100000"} {
@@ -118,13 +130,13 @@ func TestImportedV2KeysReadAsInEtcd(t *testing.T) {
 
 			// Only the membership changes that etcd accepts count for the names of in-order keys.
 			cl, peer := harness.Connect(t, e.url), []string{"http://" + harness.FreePort(t)}
-			added := harness.Must[*clientv3.MemberAddResponse](t)(cl.MemberAddAsLearner(t.Context(), peer))
+			added := harness.Must[*clientv3.MemberAddResponse](t)(cl.MemberAddAsLearner(nextChange(t, cl), peer))
 			for _, urls := range [][]string{peer, {"http://" + harness.FreePort(t)}} {
-				if _, err := cl.MemberAddAsLearner(t.Context(), urls); err == nil {
-					t.Fatal("etcd added a second learner")
+				if _, err := cl.MemberAddAsLearner(nextChange(t, cl), urls); !errors.As(err, new(rpctypes.EtcdError)) {
+					t.Fatalf("a second learner: got %v, want etcd's refusal", err)
 				}
 			}
-			harness.Must[*clientv3.MemberRemoveResponse](t)(cl.MemberRemove(t.Context(), added.Member.ID))
+			harness.Must[*clientv3.MemberRemoveResponse](t)(cl.MemberRemove(nextChange(t, cl), added.Member.ID))
 			writeV2(t, e.url, "POST /keys/queue value=b&ttl=3600", "POST /keys/queue value=c")
 			_, last := callV2(t, e.url, "POST /keys/queue value=taken")
 			writeV2(t, e.url, "DELETE /keys"+last.Key)

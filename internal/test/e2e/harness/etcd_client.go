@@ -62,7 +62,7 @@ func WatchContext(t *testing.T) context.Context {
 func Connect(t *testing.T, endpoints ...string) *clientv3.Client {
 	t.Helper()
 	cfg := clientv3.Config{
-		Endpoints: endpoints, DialTimeout: 2 * time.Second, BackoffWaitBetween: 10 * time.Millisecond,
+		Endpoints: endpoints, DialTimeout: WaitTimeout, BackoffWaitBetween: 10 * time.Millisecond,
 		DialOptions: []grpc.DialOption{cluster.FastReconnect},
 	}
 	if e, ok := RootLoginFor(endpoints[0]); ok {

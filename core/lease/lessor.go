@@ -34,9 +34,9 @@ type Config struct {
 	// second. The deadlines of further leases are postponed, so that expiries do not overload a
 	// cluster after a long outage. 0 means 750.
 	ExpiryRate int
-	// CheckpointInterval is how often the remaining time of a lease is recorded. Only leases with a
-	// TTL longer than the interval are recorded. 0 means 5 minutes; negative means never. Without
-	// these records, each new leader would restart long leases with their full TTL.
+	// CheckpointInterval is how often the remaining time of a lease with a longer TTL is recorded. 0
+	// means 5 minutes; negative means that no lease is ever recorded. Without these records, each new
+	// leader would restart long leases with their full TTL.
 	CheckpointInterval time.Duration
 	// Kept returns how much longer an expired lease that is suspect (see Breaker) may be kept. Its
 	// argument is the Unix time in Lease.Suspect. If Kept is nil, suspect leases expire
@@ -68,6 +68,7 @@ type Lessor struct {
 
 	table      func() *TableView // returns the most recently applied leases
 	extend     time.Duration     // extra time that a new leader adds to each lease's TTL
+	promoted   time.Duration     // when this term began
 	loading    bool              // some leases have not been loaded yet
 	nextToLoad int64             // ID of the next lease to load
 	spread     spread            // staggers the deadlines of loaded leases
@@ -106,11 +107,11 @@ func (l *Lessor) Len() int { return len(l.leases) }
 // table must return a view that reflects all log entries up to the first entry of that term.
 //
 // The new leader does not know which renewals its predecessor acknowledged. Every lease therefore
-// restarts with its full TTL, or with its checkpointed remaining time if it has one. In both cases
-// the duration "extend" is added, except to timers. It should be the election timeout.
+// restarts with its checkpointed remaining time if it has one, and otherwise with its full TTL. The
+// duration "extend" is added to a full TTL, except for timers. It should be the election timeout.
 func (l *Lessor) Promote(now time.Duration, term uint64, table func() *TableView, extend time.Duration) {
 	l.Demote()
-	l.term, l.table, l.extend = term, table, extend
+	l.term, l.table, l.extend, l.promoted = term, table, extend, now
 	l.loading, l.nextToLoad, l.spread = true, 0, newSpread(l.cfg.ExpiryRate)
 	l.LoadBatch(now)
 }
@@ -159,7 +160,7 @@ func (l *Lessor) load(le Lease, now time.Duration) leaseState {
 	deadline, timer := now+le.initialTTL(), l.table().isTimer(le.ID)
 	if timer {
 		l.timers++
-	} else {
+	} else if le.Remaining == 0 {
 		deadline += l.extend
 	}
 	if simbug.On(simbug.NoExtension) {

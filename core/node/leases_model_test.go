@@ -25,6 +25,7 @@ type countdown struct {
 	// bounds of the remaining time; they differ only if the lease is kept past its expiry
 	left, most time.Duration
 	look       time.Duration // time until the next TTL checkpoint
+	inherited  bool          // this leader has neither granted nor renewed the lease
 	// the lease has a registration, so it is kept for a while after it expires
 	registered bool
 }
@@ -43,17 +44,22 @@ type countdowns struct {
 	*trio
 	leases           map[int64]*countdown
 	renewed, expired uint64
+	led              time.Duration // since the last election, on the lease clock
 }
 
 // pass advances the leases by one tick of length d. If renewalWaits is set, a renewal is pending,
 // and no lease expires.
 func (m *countdowns) pass(d time.Duration, renewalWaits bool) {
 	m.tick()
+	m.led += d
 	for id, l := range m.leases {
 		l.left, l.most, l.look = l.left-d, l.most-d, l.look-d
-		if l.look <= 0 && l.ttl() > noteEvery {
+		if early := l.inherited && m.led < noteEvery; l.look <= 0 && (early || l.ttl() > noteEvery) {
 			l.look = noteEvery
-			if left := int64((l.left + time.Second - 1) / time.Second); l.Suspect == 0 && left > 0 && left < l.TTL {
+			if early {
+				l.look = m.led
+			}
+			if left := int64((l.left + time.Second - 1) / time.Second); l.Suspect == 0 && left > 0 && left <= l.TTL {
 				l.Remaining = left
 			}
 		}
@@ -102,6 +108,7 @@ func (m *countdowns) ask(at uint64, id int64, peek bool) error {
 		}
 		l.Suspect, l.Remaining, want.Lease = 0, 0, leaseReply{ttl: l.TTL}
 		l.set(max(l.left, l.ttl()))
+		l.inherited = false
 		m.renewed++
 	}
 	if got, ok := m.done[ticket]; !ok || got.Lease != want.Lease || !errors.Is(got.Err, want.Err) {
@@ -112,12 +119,14 @@ func (m *countdowns) ask(at uint64, id int64, peek bool) error {
 
 func (m *countdowns) newLeader(id uint64) {
 	m.elect(id)
+	m.led = 0
 	for _, l := range m.leases {
-		switch l.look = noteEvery; {
+		l.look, l.inherited = time.Second, true
+		switch {
 		case l.Suspect != 0:
 			l.keep(m.epoch + m.now)
 		case l.Remaining > 0:
-			l.set(time.Duration(l.Remaining+1) * time.Second)
+			l.set(time.Duration(l.Remaining) * time.Second)
 		default:
 			l.set(l.ttl() + time.Second)
 		}

@@ -20,9 +20,12 @@ const (
 	// Floor is the lowest level at which a member serves clients. The machine keeps the rules of the
 	// lower levels, because stored logs and backup archives are replayed through them.
 	Floor Level = 5
+	// FailoverSince is the level from which a leader accepts a forwarded write only in the term that
+	// the write names, so that a member can tell which of its writes an election has lost.
+	FailoverSince Level = 7
 	// Latest is the highest level that this release supports. Level 6 is frozen, because release
 	// 0.10.0 has it: any change to what the state machine does with a command needs level 7.
-	Latest Level = 6
+	Latest Level = 7
 )
 
 // EtcdVersion returns the etcd cluster version that a cluster at this level reports to clients.

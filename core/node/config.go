@@ -151,6 +151,8 @@ type Config struct {
 
 	// ConnectedSince is passed to StepperConfig.ConnectedSince. Open sets it.
 	ConnectedSince func(id uint64) (time.Duration, bool)
+	// Waits is passed to StepperConfig.Waits. Open sets it.
+	Waits func(id uint64) bool
 	// clockSkew is passed to StepperConfig.ClockSkew. Open sets it.
 	clockSkew func() time.Duration
 

@@ -16,7 +16,9 @@
 // Each part is a type with its own state. base.go has the shared state: raft, the time, the role
 // and the effects.
 //
-//	proposals.go   appends, forwards or holds batches, and follows them into the log
+//	proposals.go   appends, forwards or holds batches
+//	inflight.go    follows batches into the log, and proposes the lost ones again
+//	succession.go  gives up a dead or silent leader, and ranks the candidates
 //	reads.go       the read barrier (ReadIndex)
 //	leases.go      renewals, remaining times and expiry
 //	suspects.go    retains leases when too many expire at once
@@ -91,7 +93,7 @@
 //     Waiters and the hub are notified after the view is published.
 //   - A removal, promotion or change of peer URLs is acknowledged only when a quorum also has its
 //     commit on disk.
-//   - A command that a leader may have received is never sent again.
+//   - A command is proposed again only once no log can commit its earlier copy.
 //   - The node stops after a failed log write, because the disk's contents are unknown.
 //   - On open, after any crash, the log starts at or before the newest checkpoint and reaches at
 //     least as far.
@@ -100,8 +102,8 @@
 //
 // # Errors
 //
-// ErrNoLeader, ErrTooManyRequests and the refusals of membership changes mean that nothing was
-// proposed. After ErrLeaderChanged, ErrTimeout, ErrStopped or the end of the caller's context the
+// ErrNoLeader, ErrTooManyRequests and the refusals of membership changes mean that nothing will be
+// applied. After ErrLeaderChanged, ErrTimeout, ErrStopped or the end of the caller's context the
 // outcome is unknown.
 //
 // Open refuses a directory that is in use, belongs to etcd, to another cluster or to a removed

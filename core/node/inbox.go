@@ -142,6 +142,13 @@ func (b *inbox) forget(id uint64) bool {
 	return ok
 }
 
+// waits reports whether the caller with the given ID still waits.
+func (b *inbox) waits(id uint64) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.waiters[id] != nil
+}
+
 // post queues an event for the loop.
 func (b *inbox) post(e event) {
 	b.mu.Lock()

@@ -10,6 +10,7 @@ import (
 
 	"go.etcd.io/raft/v3"
 
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
 )
 
@@ -44,7 +45,7 @@ func TestRequestsLostWithinATermAreDroppedAtDeadline(t *testing.T) {
 	var lost []frame
 	var seqs []uint64
 	c.sent = func(from uint64, e Envelope) {
-		if from == 2 && e.Msg.kind == msgForward {
+		if from == 2 && e.Msg.kind == msgForwardInTerm {
 			seqs = append(seqs, e.Msg.seq)
 			lost = append(lost, frame{2, 1, encodedMessage(t, &e.Msg)})
 		}
@@ -238,5 +239,121 @@ func TestRequestsWaitingForApplyAreDroppedAtDeadline(t *testing.T) {
 		if d := c.done[id]; !errors.Is(d.Err, ErrTimeout) {
 			t.Fatalf("request %d completed with %v, want ErrTimeout", id, d.Err)
 		}
+	}
+}
+
+// appliedTimes returns how often the put of a key was applied on member 2.
+func (c *trio) appliedTimes(key string) int64 {
+	if r, ok := c.views[2].KV.Get([]byte(key)); ok {
+		return r.Decode().Version
+	}
+	return 0
+}
+
+// raisedTrio returns a trio at the latest feature level.
+func raisedTrio(t *testing.T, tune ...func(*StepperConfig)) *trio {
+	t.Helper()
+	c := newGroup(t, 3, tune...)
+	c.ticks(2)
+	return c
+}
+
+func TestAWriteLostWithItsLeaderIsProposedAgainOnlyForAWaitingCaller(t *testing.T) {
+	gone := map[uint64]bool{}
+	c := raisedTrio(t, func(cfg *StepperConfig) { cfg.Waits = func(id uint64) bool { return !gone[id] } })
+	b := NewBatch(64, time.Hour)
+	for _, key := range []string{"abandoned", "awaited"} {
+		b.Add(&machine.Command{Kind: machine.Put, ID: c.nextID(), Member: 2, Body: putBody(t, key)})
+	}
+	awaited := b.IDs[1]
+	gone[b.IDs[0]] = true
+
+	c.isolate(1)
+	c.steps[2].Submit(b)
+	own := c.put(1, putBody(t, "own"))
+	c.overthrow()
+
+	c.want(awaited, nil)
+	c.want(own, ErrNoLeader)
+	for key, want := range map[string]int64{"abandoned": 0, "awaited": 1, "own": 0} {
+		if got := c.appliedTimes(key); got != want {
+			t.Errorf("the %s write was applied %d times, want %d", key, got, want)
+		}
+	}
+}
+
+func TestBelowItsLevelFailoverIsLeftToRaft(t *testing.T) {
+	c := raisedTrio(t, func(cfg *StepperConfig) { cfg.Speaks = machine.FailoverSince - 1 })
+	c.sent = func(_ uint64, e Envelope) {
+		if e.Msg.kind == msgForwardInTerm {
+			t.Error("a member sent a message that the last release does not know")
+		}
+	}
+	c.isolate(1)
+	lost := c.put(2, putBody(t, "lost"))
+	c.steps[2].Gone(1)
+	c.steps[3].Gone(1)
+	c.ticks(5)
+	if l := c.steps[2].Leader(); l != 1 {
+		t.Fatalf("member 2 follows %d", l)
+	}
+
+	c.overthrow()
+	c.want(lost, ErrLeaderChanged)
+}
+
+func TestAWriteIsRepeatedAfterItsStreamBreaks(t *testing.T) {
+	for name, losing := range map[string][2]uint64{"it was lost": {2, 1}, "it had arrived": {1, 2}} {
+		t.Run(name, func(t *testing.T) {
+			c := raisedTrio(t)
+			c.cut[losing] = true
+			first := c.put(2, putBody(t, "first"))
+			c.settle()
+
+			c.cut, c.down = nil, func(from, to uint64) bool { return from == 2 && to == 1 }
+			c.steps[2].Unreachable(1)
+			second := c.put(2, putBody(t, "second"))
+			c.ticks(2)
+			c.down = func(uint64, uint64) bool { return false }
+			c.ticks(2)
+
+			c.want(first, nil)
+			c.want(second, nil)
+			if c.appliedTimes("first") != 1 || c.results[second].Rev != c.results[first].Rev+1 {
+				t.Errorf("got %+v and %+v", c.results[first], c.results[second])
+			}
+		})
+	}
+}
+
+// It could undo the newer write, so it is not proposed again.
+func TestALostWriteIsRefusedOnceANewerOneIsApplied(t *testing.T) {
+	c := raisedTrio(t)
+	c.isolate(2)
+	first := c.put(2, putBody(t, "first"))
+	c.settle()
+	c.isolate()
+
+	c.want(c.put(2, putBody(t, "second")), nil)
+	c.tick()
+	c.want(first, ErrNoLeader)
+}
+
+// The process before it may have accepted the first copy.
+func TestARestartedLeaderDoesNotRejectARepeatedWrite(t *testing.T) {
+	c := raisedTrio(t)
+	c.cut[[2]uint64{1, 2}] = true
+	id := c.put(2, putBody(t, "k"))
+	c.settle()
+
+	c.start(1, numbered(3))
+	c.cut = nil
+	c.steps[2].Unreachable(1)
+	c.tick()
+	c.overthrow()
+
+	c.want(id, nil)
+	if n := c.appliedTimes("k"); n != 1 {
+		t.Errorf("the write was applied %d times", n)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/poll"
@@ -426,6 +427,27 @@ func TestResultsGoOnlyToTheMemberThatAsked(t *testing.T) {
 	})
 }
 
+func TestBelowFastFailoverAStoppingLeaderStaysToRejectWrites(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ms := newClusterOn(t, 3, func(c *Config) { c.MaxLevel = machine.FailoverSince - 1 })
+		first := leaderOf(t, ms...)
+		synctest.Wait()
+		ended := first.Done()
+		var stopping sync.WaitGroup
+		defer stopping.Wait()
+
+		stopping.Go(func() { first.stop(t) })
+		synctest.Wait()
+		leaderOf(t, others(ms, first)...)
+		select {
+		case <-ended:
+			t.Error("the former leader did not stay to reject the writes that were on their way")
+		case <-time.After(rejectionTicks * first.cfg.Tick):
+		}
+	})
+}
+
 func TestTransferLeaderNeedsLeaderAndReachableVoter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -437,20 +459,11 @@ func TestTransferLeaderNeedsLeaderAndReachableVoter(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		ended := first.Done()
-		var stopping sync.WaitGroup
-		stopping.Go(func() { first.stop(t) })
-		synctest.Wait()
+		first.stop(t)
 		leader := leaderOf(t, rest...)
 		if took := time.Since(began); took > first.cfg.Tick {
 			t.Errorf("a leader that was closed had a successor only after %v", took)
 		}
-		select {
-		case <-ended:
-			t.Error("the former leader did not stay to reject the writes that were on their way")
-		case <-time.After(rejectionTicks * first.cfg.Tick):
-		}
-		stopping.Wait()
 		if err := others(rest, leader)[0].TransferLeader(soon(t), leader.ID()); !errors.Is(err, ErrNotLeader) {
 			t.Errorf("called on a follower: %v", err)
 		}

@@ -26,6 +26,10 @@ const (
 	msgHash         messageKind = 7 // a member's state hash at a given index, sent to the leader
 	msgHashRequest  messageKind = 8 // the leader's request for a msgHash
 	msgLaxChange    messageKind = 9 // a msgChange without the strict reconfiguration checks
+
+	// msgForwardInTerm is a msgForward that only the leader of the given term may accept. It needs
+	// machine.FailoverSince.
+	msgForwardInTerm messageKind = 10
 )
 
 // A Message is a message between members.
@@ -40,6 +44,7 @@ type Message struct {
 // its request; a process never reuses one. In hash messages, seq is the log index instead.
 type content struct {
 	seq   uint64
+	term  uint64
 	batch []byte // the encoded entry of msgForward, or the command of msgChange
 	code  replyCode
 	lease leaseCall
@@ -124,6 +129,10 @@ func (m *Message) AppendTo(b []byte) ([]byte, error) {
 	case msgForward, msgChange, msgLaxChange:
 		b = binary.AppendUvarint(b, m.seq)
 		return append(b, m.batch...), nil
+	case msgForwardInTerm:
+		b = binary.AppendUvarint(b, m.seq)
+		b = binary.AppendUvarint(b, m.term)
+		return append(b, m.batch...), nil
 	case msgForwardReply:
 		b = binary.AppendUvarint(b, m.seq)
 		return append(b, byte(m.code)), nil
@@ -182,6 +191,9 @@ func DecodeMessage(b []byte) (*Message, error) {
 		m.seq = d.Uint()
 		m.batch = d.Rest
 		d.Rest = nil
+	case msgForwardInTerm:
+		m.seq, m.term = d.Uint(), d.Uint()
+		m.batch, d.Rest = d.Rest, nil
 	case msgForwardReply:
 		m.seq = d.Uint()
 		m.code = replyCode(d.Byte())

@@ -37,6 +37,10 @@ const (
 	keysAlive = 6 // number of keys in use at any one time
 	// Limits the operations per key, so that each key's history is short enough to check.
 	opsPerKey = 60
+
+	// One in impatientEvery clients abandons its requests after shortTimeout, long before the member would.
+	impatientEvery = 5
+	shortTimeout   = 500 * time.Millisecond
 )
 
 func newClient(w *World, id int) *client {
@@ -174,10 +178,19 @@ func (c *client) call(m *member, what, key string, start func(id uint64), finish
 		}
 		w.after(think, c.next)
 	}
-	m.do(m.incarnation, func() {
+	life := m.incarnation
+	m.do(life, func() {
 		id := m.newID()
 		m.waiting[id] = func(o outcome) { w.after(w.between(0, time.Millisecond), func() { end(o, true) }) }
 		start(id)
+		if c.id%impatientEvery == impatientEvery-1 && !w.calm {
+			w.after(shortTimeout, func() {
+				if m.incarnation == life && m.waiting[id] != nil {
+					m.abandon(id)
+					end(outcome{}, false)
+				}
+			})
+		}
 	})
 	w.queue.addTimeout(w.now+opTimeout, func() { end(outcome{}, false) })
 }

@@ -20,6 +20,8 @@
 //     the members'. The whole state, including leases, is compared periodically.
 //   - Every member applies the same entries and events and has the same running hash at each index.
 //     Every value is written once.
+//   - No command is applied twice, after its refusal, or after newer ones once its caller has given up
+//     (spec.Writes). Scripted failovers also bound the election's time, and allow no failed write.
 //   - State survives a restart: everything that a view exports equals the checkpointed state
 //     (durability.go). Revisions that are not compacted keep their contents.
 //   - One run in four is a rolling upgrade or a restart on old data (upgrade.go). No member may

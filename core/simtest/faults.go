@@ -88,6 +88,15 @@ func faultKinds() []faultKind {
 			w.after(w.between(500*time.Millisecond, 8*time.Second), w.net.repair)
 			return true
 		}},
+		{"broken connections", 8, func(w *World, m *member) bool {
+			d, gone := w.between(time.Millisecond, 600*time.Millisecond), w.chance(0.5)
+			for _, o := range w.members {
+				if o != m && w.chance(0.7) {
+					w.breakConnections(m, o, d, gone)
+				}
+			}
+			return len(w.members) > 1
+		}},
 		{"one-way cut", 6, func(w *World, _ *member) bool {
 			i, j := w.randomHost(), w.randomHost()
 			if i == j {

@@ -121,6 +121,7 @@ func newMember(w *World, slot int) *member {
 		HealthInterval:   time.Second,
 		Load:             w.load,
 		ConnectedSince:   m.connectedSince,
+		Waits:            m.waits,
 		Logger:           w.log.With("member", m.name),
 		Wall:             func() time.Time { return time.Unix(0, m.wall()) },
 		// Each attempt to join or bootstrap ends after one round of requests. The simulated
@@ -285,6 +286,9 @@ func (m *member) crash(mode crashMode) {
 	m.w.note('c', m.slot, []byte(mode.String()))
 	m.stop()
 	m.crashDisk(mode)
+	if mode == killed {
+		m.closeConnections()
+	}
 }
 
 // stop ends the process without touching its disk.
@@ -423,6 +427,7 @@ func (m *member) step(f func(*node.Stepper)) {
 	m.solo = m.n.Step.Solo()
 	m.checkRole()
 	for _, c := range eff.Done {
+		m.w.writes.completed(m, c)
 		m.complete(c.ID, outcome{err: c.Err})
 	}
 	m.startWrite()

@@ -44,6 +44,10 @@ var mutants = map[simbug.Bug]mutant{
 	simbug.AckBeforeCommit:    {seeds: 5},
 	simbug.TellRefused:        {seeds: 150},
 	simbug.ForwardTwice:       {seeds: 10},
+	simbug.ResendUnproven:     {seeds: 20, narrow: busyElections},
+	simbug.ResendCovered:      {seeds: 20, narrow: sendingCheckpoints},
+	simbug.ResendLate:         {seeds: 5, narrow: failover(3, freezeLeader)},
+	simbug.AcceptStaleTerm:    {seeds: 5, narrow: staleForward},
 	simbug.NoReadBarrier:      {seeds: 5},
 	simbug.ReadBeforeTerm:     {seeds: 40, narrow: members(1)},
 	simbug.OldReadIndex:       {seeds: 100, narrow: only("bad network", "leader transfer", "pause", "slow disk")},
@@ -84,7 +88,7 @@ var mutants = map[simbug.Bug]mutant{
 	simbug.SoloEarly:          {seeds: 200, narrow: comingAndGoing},
 	simbug.IndexAhead:         {seeds: 5},
 	simbug.IndexBehind:        {seeds: 5},
-	simbug.DropTombstone:      {seeds: 20, narrow: mildRuns},
+	simbug.DropTombstone:      {seeds: 40, narrow: manyCompactions},
 	simbug.RevisionFalls:      {seeds: 20},
 	simbug.TxnRangeLocal:      {seeds: 20},
 	simbug.LeaseKeyOutlives:   {seeds: 5},
@@ -122,6 +126,18 @@ func only(kinds ...string) func(*Options) {
 	return func(o *Options) {
 		o.Members, o.kinds = 3, kinds
 	}
+}
+
+// busyElections configures a run in which leaders change while many writes are in flight.
+func busyElections(o *Options) {
+	only("crash", "pause", "leader transfer", "broken connections", "bad network", "slow apply")(o)
+	o.Clients, o.think, o.Duration = 10, 100*time.Millisecond, 20*time.Second
+}
+
+// manyCompactions configures a run in which watchers often resume at a compacted revision.
+func manyCompactions(o *Options) {
+	only("crash", "pause")(o)
+	o.Clients, o.Watchers, o.think = 10, 10, 200*time.Millisecond
 }
 
 func mildRuns(o *Options) { o.mild, o.Clients = true, 2 }

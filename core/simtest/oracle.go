@@ -218,7 +218,10 @@ func (t *oracle) replay(w *World, m *member, e *raftpb.Entry) {
 		if c.Kind == machine.BeginHistory {
 			t.history.begin(e.GetIndex(), c.Decode().Body)
 		}
-		t.applyCommand(w, e.GetTerm(), &c)
+		w.writes.applied(w, &c)
+		if c.Kind != machine.Noop {
+			t.applyCommand(w, e.GetTerm(), &c)
+		}
 	}
 }
 

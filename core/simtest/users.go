@@ -101,6 +101,7 @@ func (c *client) nextAuthChange(s *auth.State) *pb.InternalRaftRequest {
 func (m *member) submitCommand(c *machine.Command) {
 	b := node.NewBatch(256, m.clock()+opTimeout)
 	b.Add(c)
+	m.w.writes.submit(m, c.ID)
 	m.step(func(s *node.Stepper) { s.Submit(b) })
 }
 

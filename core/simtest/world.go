@@ -159,6 +159,7 @@ type World struct {
 	history  []*call
 	appends  []appendOutcome
 	leases   leaseChecker
+	writes   writeChecker
 	log      *slog.Logger
 	stats    Stats
 	trace    uint64
@@ -235,6 +236,7 @@ func (w *World) init() {
 	w.oracle.init()
 	w.saved = savedStates{}
 	w.leases.init()
+	w.writes.init()
 	w.net.init(w)
 	w.operator.init(w)
 	w.bootstrap()

@@ -8,7 +8,8 @@
 // sequential model for porcupine; this package's tests show how.
 //
 // The main type is State, and New returns an empty one. Enrollment separately specifies the
-// enrolled identities, their tokens and the CAs.
+// enrolled identities, their tokens and the CAs, and Writes what becomes of a write that a member
+// sends more than once.
 //
 // Requests, responses and errors are etcd's types (etcdserverpb, rpctypes). Response headers carry
 // only the revision, as nested headers do on the wire. Requests are validated as a server validates

@@ -21,6 +21,9 @@
 // redialled after 50 ms, backing off to five times a second, or to once a second if the peer
 // refuses. A peer that has dialled this member is redialled at once.
 //
+// A peer is gone if no stream from it is open and a new connection has failed. The kernel causes both
+// at once when the peer's process ends (Handler.Gone).
+//
 // Config.Outdated replaces a working stream, as a CA rotation must. The peer reads the old stream
 // to its end, and new frames wait in the queue, so the peer never counts as unreachable.
 //

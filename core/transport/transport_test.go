@@ -34,6 +34,7 @@ type inbox struct {
 	expelled chan uint64
 	sought   chan []string
 	arriving atomic.Int64
+	gone     atomic.Uint64
 	members  sync.Map // ID -> MemberStatus
 	strict   bool     // if false, every sender is a member
 }
@@ -50,6 +51,8 @@ func (i *inbox) Unreachable(id uint64) {
 	default:
 	}
 }
+
+func (i *inbox) Gone(id uint64) { i.gone.Store(id) }
 
 func (i *inbox) MemberStatus(id uint64) MemberStatus {
 	if !i.strict {
@@ -187,6 +190,26 @@ func sendUntilUp(t *testing.T, tr *Transport, to uint64, f string) {
 		}
 		time.Sleep(time.Millisecond)
 	}
+}
+
+func TestAPeerIsGoneOnlyOnceItsStreamHasClosedAndADialHasFailed(t *testing.T) {
+	la, lb, closed := listen(t, "127.0.0.1:0"), listen(t, "127.0.0.1:0"), listen(t, "127.0.0.1:0")
+	closed.Close()
+	hears := newInbox()
+	a, b := open(t, 1, 7, hears, la), open(t, 2, 7, newInbox(), lb)
+	b.SetPeers(map[uint64][]string{1: {urlOf(la)}})
+	sendUntilUp(t, b, 1, "alive")
+	hears.want(t, "alive")
+
+	a.SetPeers(map[uint64][]string{2: {urlOf(closed)}})
+	<-hears.lost
+	<-hears.lost
+	if id := hears.gone.Load(); id != 0 {
+		t.Fatalf("peer %d is gone although its stream is open", id)
+	}
+
+	b.Close()
+	eventually(t, func() bool { return hears.gone.Load() == 2 })
 }
 
 func TestFramesArriveInOrderAndAgainAfterTheOtherSideRestarts(t *testing.T) {

@@ -54,6 +54,14 @@ const (
 	ForwardTwice Bug = "forward-twice"
 	// a batch whose log entry was overwritten is reported as applied
 	ReplacedAcked Bug = "replaced-acked"
+	// a batch is proposed again as soon as the term has changed, and applied twice
+	ResendUnproven Bug = "resend-unproven"
+	// a batch that an installed checkpoint contains is proposed again
+	ResendCovered Bug = "resend-covered"
+	// a lost batch is proposed again after the member's newer ones
+	ResendLate Bug = "resend-late"
+	// a leader accepts a batch that was forwarded in an earlier term
+	AcceptStaleTerm Bug = "accept-stale-term"
 
 	// Bugs in reads.
 
@@ -260,6 +268,7 @@ func Simulated() []Bug {
 		SkipSync, AckBeforeDurable, ForgetVote, SkipDirSync, LogNotReset, ReleaseTooMuch,
 		RotInCheckpoint, RotInLog, SegmentUnsynced, TailUnsynced, OneCheckpoint, CheckpointUnsynced, InstallUnverified, StartsForgotten,
 		AckBeforeCommit, TellRefused, ReplacedAcked, ForwardTwice, RefuseInHandOver,
+		ResendUnproven, ResendCovered, ResendLate, AcceptStaleTerm,
 		NoReadBarrier, ReadUnapplied, ClockRunsOn, ReadBeforeTerm, OldReadIndex, ReusedReadID, ServeEarly, RestoreEarly,
 		LearnerVotes, LearnerReads, PromoteUnready, PromotionLost, KeepsVote, RemovedStays, RemovedForgotten, IDReuse,
 		ChangeAtProposal, ChangeAckEarly, ChangeUnconfirmed, ChangeToldRefused, ChangeTwice, SecondChange, ChangeBeforeTerm,

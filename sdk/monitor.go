@@ -42,11 +42,11 @@ var errFrozen = status.Error(codes.Unavailable, "sdk: the member has stopped ans
 func (f *failover) depend(ctx context.Context, m *member, d *dependent) context.Context {
 	ctx, d.cancel = context.WithCancelCause(ctx)
 	d.began = time.Now()
-	m.liveness.add(f.root, d, func(ctx context.Context) { f.monitor(ctx, m) }) //nolint:contextcheck // it outlives d
+	m.dependents.add(f.root, d, func(ctx context.Context) { f.monitor(ctx, m) }) //nolint:contextcheck // it outlives d
 	if !f.hasChoice.Load() && !d.mayIdle {
-		chanutil.Signal(m.liveness.added) // the monitor may have had only idle streams
+		chanutil.Signal(m.dependents.added) // the monitor may have had only idle streams
 	}
-	context.AfterFunc(ctx, func() { m.liveness.remove(d) })
+	context.AfterFunc(ctx, func() { m.dependents.remove(d) })
 	return ctx
 }
 
@@ -135,9 +135,10 @@ func (f *failover) openStream(
 
 // monitor ends the dependents of m if m freezes. It returns when ctx ends.
 func (f *failover) monitor(ctx context.Context, m *member) {
-	for delay := firstCheck; wait(ctx, delay, m.liveness.added) == nil; {
+	for delay := firstCheck; wait(ctx, delay, m.dependents.added) == nil; {
 		var timeout time.Duration
-		if delay, timeout = m.liveness.nextCheck(f.pulse.Patient(), !f.hasChoice.Load()); delay > 0 {
+		delay, timeout = m.dependents.nextCheck(m.liveness.silence(), f.pulse.Patient(), !f.hasChoice.Load())
+		if delay > 0 {
 			continue
 		}
 
@@ -148,7 +149,7 @@ func (f *failover) monitor(ctx context.Context, m *member) {
 			f.demote(m, errFrozen)
 			f.prefer(other)
 			f.cancelOtherDials(other)
-			m.liveness.end(errFrozen, func(*dependent) bool { return true })
+			m.dependents.end(errFrozen, func(*dependent) bool { return true })
 		}
 	}
 }

@@ -93,7 +93,7 @@ func (f *failover) noteFailure(ctx context.Context, m *member, method string, er
 		f.demote(m, err)
 	}
 	if isNoLeader(err) && f.hasChoice.Load() {
-		m.liveness.end(errMoved, func(d *dependent) bool { return d.isCall }) // they would only time out
+		m.dependents.end(errMoved, func(d *dependent) bool { return d.isCall }) // they would only time out
 	}
 }
 

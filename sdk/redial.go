@@ -194,7 +194,7 @@ func (f *failover) trySpare(ctx context.Context, m *member, cause error, stillFa
 		cc = m.cc.replace(cc)
 		m.id.Store(a.member)
 		m.liveness.hear()
-		m.liveness.end(cause, func(*dependent) bool { return true })
+		m.dependents.end(cause, func(*dependent) bool { return true })
 		f.redialer.attempts, f.redialer.due = 0, time.Time{}
 		f.prefer(m)
 		f.signal()

@@ -37,7 +37,7 @@ func (f *failover) tidy() {
 
 	done := true
 	for _, m := range ring[1:] {
-		m.liveness.end(errMoved, func(d *dependent) bool { return d.movable })
+		m.dependents.end(errMoved, func(d *dependent) bool { return d.movable })
 		m.cc.releaseIfUnused()
 		done = done && m.cc.state() == connectivity.Idle
 	}

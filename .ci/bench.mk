@@ -14,6 +14,13 @@ bench-etcd: lab $(ETCD) $(BIN)/etcdctl ## Compare with etcd 3.7; takes over an h
 	$(LAB) compare --muster $(BIN)/muster --etcd $(ETCD) --etcdctl $(BIN)/etcdctl \
 	  --rounds 5 --parts $(PARTS) $(ARGS)
 
+# The fault "cut" needs a network namespace of its own. The other faults also run with UNSHARE=.
+UNSHARE ?= unshare -rn
+bench-failover: lab $(ETCD) ## Compare the pauses after a leader fails with etcd 3.7; needs user namespaces (ARGS='--faults kill --members 5', or ARGS=--help)
+	$(GO) test -c -o $(BIN)/bench-etcd-recipes ./cmd/musterlab/etcdrecipes
+	$(UNSHARE) $(LAB) compare-failover --muster $(BIN)/muster --etcd $(ETCD) \
+	  --etcd-recipes $(BIN)/bench-etcd-recipes --dir $(BIN) $(ARGS)
+
 bench-dns: lab $(COREDNS) ## Compare DNS with CoreDNS
 	$(LAB) compare-dns --muster $(BIN)/muster --coredns $(COREDNS) $(ARGS)
 

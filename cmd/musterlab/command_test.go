@@ -26,7 +26,9 @@ func lab(ctx context.Context, args ...string) (string, error) {
 	return out.String(), err
 }
 
-var commandNames = []string{"compare", "compare-blocking", "compare-discovery", "compare-dns", "recipes", "soak-memory"}
+var commandNames = []string{
+	"compare", "compare-blocking", "compare-discovery", "compare-dns", "compare-failover", "recipes", "soak-memory",
+}
 
 // The commands run in this program, and `muster bench` does not have them, even as hidden commands.
 func TestTheLaboratoryCommandsAreRunnableButNotListed(t *testing.T) {
@@ -51,6 +53,12 @@ func TestInvalidFlagsAreUsageErrors(t *testing.T) {
 		{"compare-dns", "--coredns", "/bin/sh", "--rounds", "0"},
 		{"compare-discovery"},
 		{"compare-discovery", "--consul", "/bin/sh", "--watchers", "0"},
+		{"compare-failover", "--systems", "muster", "--faults", "kill"},
+		{"compare-failover", "--etcd-recipes", "/bin/sh", "--faults", "kill"},
+		{"compare-failover", "--etcd-recipes", "/bin/sh", "--faults", "kill", "--systems", "consul"},
+		{"compare-failover", "--etcd-recipes", "/bin/sh", "--systems", "muster", "--faults", "flood"},
+		{"compare-failover", "--etcd-recipes", "/bin/sh", "--systems", "muster", "--faults", "kill", "--members", "2"},
+		{"compare-failover", "--etcd-recipes", "/bin/sh", "--systems", "muster", "--faults", "kill", "--rounds", "0"},
 		{"soak-memory", "--long-lived", "101"},
 		{"soak-memory", "--conns", "10", "--clients", "5"},
 		{"soak-memory", "--rate", "-1"},

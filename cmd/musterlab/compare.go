@@ -224,10 +224,7 @@ func (c *comparison) environment() []string {
 	}
 	var lines []string
 	for _, args := range programs {
-		// A missing version must not prevent printing the results.
-		out, _ := exec.Command(args[0], args[1:]...).Output()
-		first, _, _ := strings.Cut(string(out), "\n")
-		lines = append(lines, first)
+		lines = append(lines, versionLine(args[0], args[1]))
 	}
 	where := "server and generator share the cores"
 	if c.cores.server >= 0 {
@@ -238,6 +235,14 @@ func (c *comparison) environment() []string {
 		size = "; --quick: the results are unreliable"
 	}
 	return append(lines, fmt.Sprintf("%s; medians of %d rounds%s", where, c.rounds, size))
+}
+
+// versionLine returns the first line that a program prints for arg. It ignores errors, because a
+// missing version must not prevent printing the results.
+func versionLine(program, arg string) string {
+	out, _ := exec.Command(program, arg).Output()
+	first, _, _ := strings.Cut(string(out), "\n")
+	return first
 }
 
 // A run executes one part of a comparison, in one round, against one kind of server.

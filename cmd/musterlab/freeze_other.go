@@ -6,9 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"time"
 )
 
-func freeze(*os.Process, time.Duration) error {
+func freeze(*os.Process) error {
 	return fmt.Errorf("cannot suspend the member's process: %w on this system", errors.ErrUnsupported)
 }
+
+func thaw(*os.Process) error { return errors.ErrUnsupported }

@@ -5,14 +5,10 @@ package main
 import (
 	"os"
 	"syscall"
-	"time"
 )
 
-// freeze suspends a process with SIGSTOP for the duration d.
-func freeze(p *os.Process, d time.Duration) error {
-	if err := p.Signal(syscall.SIGSTOP); err != nil {
-		return err
-	}
-	time.Sleep(d)
-	return p.Signal(syscall.SIGCONT)
-}
+// freeze suspends a process.
+func freeze(p *os.Process) error { return p.Signal(syscall.SIGSTOP) }
+
+// thaw resumes a suspended process.
+func thaw(p *os.Process) error { return p.Signal(syscall.SIGCONT) }

@@ -29,7 +29,7 @@ func rootCommand() *cobra.Command {
 	}
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return config.Usage(err) })
 	root.AddCommand(compareCommand(), compareDNSCommand(), compareDiscoveryCommand(), compareBlockingCommand(),
-		recipesCommand(), soakCommand())
+		compareFailoverCommand(), recipesCommand(), soakCommand())
 	return root
 }
 

@@ -325,7 +325,11 @@ func (t *recipesTable) queue(ctx context.Context, clients []*sdk.Client, workers
 	if steady, err = t.sample(ctx, c); err != nil || workers == tableWorkers {
 		return steady, stalled, err
 	}
-	if err = freeze(t.member.cmd.Process, tableStall); err == nil {
+	if err = freeze(t.member.cmd.Process); err != nil {
+		return steady, stalled, err
+	}
+	time.Sleep(tableStall)
+	if err = thaw(t.member.cmd.Process); err == nil {
 		stalled, err = t.sample(ctx, c)
 	}
 	return steady, stalled, err

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -59,11 +60,18 @@ func newServer(kind, binary, dir string, core int) (*serverProcess, error) {
 
 // newCluster prepares n members of one cluster. The first member uses dir, and the others use
 // subdirectories of dir.
-func newCluster(kind, binary, dir string, core, n int) (members []*serverProcess, err error) {
+func newCluster(kind, binary, dir string, core, n int) ([]*serverProcess, error) {
 	addrs, err := freeAddrs(3 * n)
 	if err != nil {
 		return nil, err
 	}
+	return newClusterAt(kind, binary, dir, core, addrs)
+}
+
+// newClusterAt is like newCluster, but takes the addresses: first those for all members' clients,
+// then those for their peers, and then those for DNS.
+func newClusterAt(kind, binary, dir string, core int, addrs []string) (members []*serverProcess, err error) {
+	n := len(addrs) / 3
 	var initial []string
 	for i, peer := range addrs[n : 2*n] {
 		initial = append(initial, fmt.Sprintf("m%d=http://%s", i, peer))
@@ -228,9 +236,12 @@ func (s *serverProcess) restart(ctx context.Context, sig syscall.Signal) (time.D
 	return s.start(ctx)
 }
 
+// kill ends the server at once, and keeps its directory.
+func (s *serverProcess) kill() error { return s.stop(syscall.SIGKILL) }
+
 // remove kills the server and deletes its directory.
 func (s *serverProcess) remove() error {
-	return errors.Join(s.stop(syscall.SIGKILL), os.RemoveAll(s.dir))
+	return errors.Join(s.kill(), os.RemoveAll(s.dir))
 }
 
 func (s *serverProcess) pid() int { return s.cmd.Process.Pid }
@@ -254,4 +265,15 @@ func startOn(cmd *exec.Cmd, core int) error {
 		return cmd.Start()
 	}
 	return affinity.StartOn(cmd, core)
+}
+
+// startPiped starts cmd with pipes to its input and from its output.
+func startPiped(cmd *exec.Cmd) (in io.Closer, out io.Reader, err error) {
+	if in, err = cmd.StdinPipe(); err != nil {
+		return nil, nil, err
+	}
+	if out, err = cmd.StdoutPipe(); err != nil {
+		return nil, nil, err
+	}
+	return in, out, cmd.Start()
 }

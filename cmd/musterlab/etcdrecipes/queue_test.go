@@ -43,13 +43,20 @@ func TestMain(m *testing.M) {
 	flag.StringVar(&locks.library, "library", "etcd", "whose lock to take: etcd or muster")
 	flag.IntVar(&locks.contenders, "contenders", 1, "number of contenders for the lock")
 	flag.StringVar(&locks.profile, "cpuprofile", "", "file for a CPU profile of the contenders")
+	var failover failoverLoad
+	flag.StringVar(&failover.prefix, "failover", "", "run the clients of compare-failover under this key prefix")
+	flag.DurationVar(&failover.period, "period", 0, "time between the calls of each failover client")
+	flag.DurationVar(&failover.timeout, "timeout", 0, "timeout of each call of a failover client")
 	flag.Parse()
 	if l.endpoints == "" {
 		os.Exit(m.Run())
 	}
 	var r result
 	var err error
-	if locks.call != "" {
+	if failover.prefix != "" {
+		failover.endpoints = strings.Split(l.endpoints, ",")
+		err = failover.run(context.Background(), os.Stdin, os.Stdout)
+	} else if locks.call != "" {
 		locks.endpoints = strings.Split(l.endpoints, ",")
 		err = locks.run(context.Background(), os.Stdin, os.Stdout)
 	} else if r, err = l.run(); err == nil {

@@ -13,8 +13,8 @@ import (
 type dependent struct {
 	cancel context.CancelCauseFunc
 	began  time.Time
-	// silence is how long the connection may be silent before a health check. If mayBePatient is set, a
-	// patient client waits for pulse.Overdue instead.
+	// silence is how long the connection may be silent before a health check. If mayBePatient is
+	// set, a patient client waits for pulse.Overdue instead.
 	silence      time.Duration
 	mayBePatient bool
 	movable      bool // it is a stream that its owner opens again without a loss
@@ -63,9 +63,9 @@ func (s *dependents) remove(d *dependent) {
 	}
 }
 
-// nextCheck returns how long to wait before calling it again, or 0 if a health check is due. It also
-// returns the time that the member has to answer the check. With ignoreIdle, only the dependents that
-// expect data count.
+// nextCheck returns how long to wait before calling it again, or 0 if a health check is due. It
+// also returns the time that the member has to answer the check. With ignoreIdle, only the
+// dependents that expect data count.
 func (s *dependents) nextCheck(silent time.Duration, patientClient, ignoreIdle bool) (delay, timeout time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -13,10 +13,10 @@
 // # Failover and retries
 //
 // A client starts with a random endpoint. It moves to the next one when the member is unreachable,
-// reports that it has no leader, or does not respond to a read within half of the time left until
-// the deadline. Linearizable reads and all writes carry etcd's "hasleader" metadata, so a member
-// without a leader rejects them at once. A call blocks until a member serves it or its deadline
-// passes. If the context has no deadline, Config.Timeout applies.
+// reports that it has no leader, is silent while another member responds, or does not answer a read
+// within half of the time left until the deadline. Linearizable reads and all writes carry etcd's
+// "hasleader" metadata, so a member without a leader rejects them at once. A call blocks until a
+// member serves it or its deadline passes. If the context has no deadline, Config.Timeout applies.
 //
 // Reads are retried automatically. A write is retried only if it certainly was not executed: it was
 // never sent, or a member rejected it before proposing it. Otherwise the error is
@@ -24,10 +24,15 @@
 // Reading again and retrying can apply a change twice, even with comparisons; [Update] avoids that.
 // [IsTransient] distinguishes outages from permanent errors.
 //
-// If a member freezes, watches and keep-alives move to another member within about 3 s. To detect a
-// frozen member, a client with several endpoints sends a health check when the connection of such a
-// stream is silent for 2 s. A catalog that follows only the services in use receives a heartbeat
-// every 5 s instead, and moves within about 7 s.
+// If a member freezes, a client with several endpoints leaves it within a second. When a call and
+// then a health check each meet 350 ms of silence, the client tries another member. If that one
+// responds, it gets the waiting reads and all new calls. Writes in flight stay, because ending them
+// would make their outcome unknown. If no other member responds first, the cluster may be
+// overloaded, and calls cause no health checks for the next 20 s.
+//
+// Watches and keep-alives leave a frozen member within about 3 s: their health check follows 2 s of
+// silence. A catalog that follows only the services in use receives a heartbeat every 5 s instead,
+// and moves within about 7 s.
 //
 // A sole endpoint, or the cluster's stable address in a profile, may be a load balancer. If the
 // member behind it is silent or has no leader, and no other endpoint answers, the client opens one

@@ -46,6 +46,7 @@ type failover struct {
 
 	failure      atomic.Pointer[Error]     // the last failure since an answer, or nil; see pace.go
 	failedAt     atomic.Pointer[time.Time] // the time of the first such failure
+	nextSearch   atomic.Pointer[time.Time] // overdue calls cause no search before it; may be nil
 	handshakes   chan struct{}             // a semaphore; see paceHandshake
 	hasChoice    atomic.Bool               // there are several endpoints
 	mayBeDialing atomic.Bool               // cancelOtherDials may have work

@@ -186,7 +186,7 @@ func TestTimeoutErrorIncludesEarlierMemberError(t *testing.T) {
 	})
 }
 
-func TestSilentMemberGetsHalfOfReadDeadline(t *testing.T) {
+func TestStuckReadGetsHalfOfItsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hung := &fakeMember{get: func(ctx context.Context, _ *pb.RangeRequest) (*pb.RangeResponse, error) {
 			<-ctx.Done()

@@ -145,19 +145,25 @@ func (f *failover) monitor(ctx context.Context, m *member) {
 		delay = firstCheck
 		if !f.hasChoice.Load() && !f.mayRedial(m) {
 			delay = idleAfter
-		} else if other := f.findReplacement(ctx, m, timeout); other != nil {
-			f.demote(m, errFrozen)
-			f.prefer(other)
-			f.cancelOtherDials(other)
-			m.dependents.end(errFrozen, func(*dependent) bool { return true })
+		} else if other := f.findReplacement(ctx, m, timeout, f.mayRedial(m)); other != nil {
+			f.leave(m, other, &m.dependents)
 		}
 	}
 }
 
+// leave prefers other to the silent member m, and ends the given dependents of m.
+func (f *failover) leave(m, other *member, ending *dependents) {
+	f.demote(m, errFrozen)
+	f.prefer(other)
+	f.cancelOtherDials(other)
+	ending.end(errFrozen, func(*dependent) bool { return true })
+}
+
 // findReplacement sends m a health check. After the timeout, it asks one other member at a time, and
 // returns the first that responds. It returns nil once m has sent anything, or has got another
-// connection. Unanswered handshakes stay open while m is silent; see dialBudget.
-func (f *failover) findReplacement(ctx context.Context, m *member, timeout time.Duration) *member {
+// connection. Unanswered handshakes stay open while m is silent; see dialBudget. With redial, it
+// also tries to replace m's connection, which ends all calls on it.
+func (f *failover) findReplacement(ctx context.Context, m *member, timeout time.Duration, redial bool) *member {
 	var checking sync.WaitGroup
 	defer checking.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -168,7 +174,7 @@ func (f *failover) findReplacement(ctx context.Context, m *member, timeout time.
 		defer cancel()
 		m.responds(ctx)
 	})
-	if f.mayRedial(m) {
+	if redial {
 		checking.Go(func() { f.redialWhileSilent(ctx, m, timeout, isSilent) })
 	}
 

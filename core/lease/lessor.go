@@ -34,9 +34,9 @@ type Config struct {
 	// second. The deadlines of further leases are postponed, so that expiries do not overload a
 	// cluster after a long outage. 0 means 750.
 	ExpiryRate int
-	// CheckpointInterval is how often the remaining time of a lease with a longer TTL is recorded. 0
-	// means 5 minutes; negative means that no lease is ever recorded. Without these records, each new
-	// leader would restart long leases with their full TTL.
+	// CheckpointInterval is how often the remaining time of a lease is recorded. Only leases with a
+	// TTL longer than the interval are recorded. 0 means 5 minutes; negative means never. Without
+	// these records, each new leader would restart long leases with their full TTL.
 	CheckpointInterval time.Duration
 	// Kept returns how much longer an expired lease that is suspect (see Breaker) may be kept. Its
 	// argument is the Unix time in Lease.Suspect. If Kept is nil, suspect leases expire
@@ -68,10 +68,11 @@ type Lessor struct {
 
 	table      func() *TableView // returns the most recently applied leases
 	extend     time.Duration     // extra time that a new leader adds to each lease's TTL
-	promoted   time.Duration     // when this term began
 	loading    bool              // some leases have not been loaded yet
 	nextToLoad int64             // ID of the next lease to load
 	spread     spread            // staggers the deadlines of loaded leases
+
+	elections elections
 }
 
 // leaseState is the Lessor's state for one lease.
@@ -85,6 +86,7 @@ type leaseState struct {
 	suspect       bool          // the lease has expired, but is kept until its deadline
 	renewed       bool          // this leader has granted or renewed the lease
 	timer         bool          // see timer.go
+	hurried       bool          // see elections.go
 }
 
 // NewLessor returns a lessor that isn't leading.
@@ -107,11 +109,13 @@ func (l *Lessor) Len() int { return len(l.leases) }
 // table must return a view that reflects all log entries up to the first entry of that term.
 //
 // The new leader does not know which renewals its predecessor acknowledged. Every lease therefore
-// restarts with its checkpointed remaining time if it has one, and otherwise with its full TTL. The
-// duration "extend" is added to a full TTL, except for timers. It should be the election timeout.
+// restarts with its full TTL, or with its checkpointed remaining time if it has one. In both cases
+// the duration "extend" is added, except to timers and after a short term; see elections.go. It should
+// be the election timeout.
 func (l *Lessor) Promote(now time.Duration, term uint64, table func() *TableView, extend time.Duration) {
 	l.Demote()
-	l.term, l.table, l.extend, l.promoted = term, table, extend, now
+	l.term, l.table, l.extend = term, table, extend
+	l.elections.credit = min(max(now-l.elections.recorded, 0), time.Second)
 	l.loading, l.nextToLoad, l.spread = true, 0, newSpread(l.cfg.ExpiryRate)
 	l.LoadBatch(now)
 }
@@ -158,9 +162,13 @@ func (l *Lessor) lookup(id int64, now time.Duration) (leaseState, bool) {
 // load starts tracking a lease that already existed when this member became the leader.
 func (l *Lessor) load(le Lease, now time.Duration) leaseState {
 	deadline, timer := now+le.initialTTL(), l.table().isTimer(le.ID)
-	if timer {
+	hurried := !timer && l.mustHurry(le)
+	switch {
+	case timer:
 		l.timers++
-	} else if le.Remaining == 0 {
+	case hurried && le.Remaining > 0:
+		deadline -= l.elections.credit
+	default:
 		deadline += l.extend
 	}
 	if simbug.On(simbug.NoExtension) {
@@ -169,7 +177,10 @@ func (l *Lessor) load(le Lease, now time.Duration) leaseState {
 	if le.Suspect != 0 { // a suspect lease has already expired, so its TTL does not restart
 		deadline = now + l.gracePeriod(le.ID, le.Suspect)
 	}
-	c := leaseState{ttl: le.TTL, deadline: l.spread.place(deadline), checkpointed: le.Remaining > 0, suspect: le.Suspect != 0, timer: timer}
+	c := leaseState{
+		ttl: le.TTL, deadline: l.spread.place(deadline),
+		checkpointed: le.Remaining > 0, suspect: le.Suspect != 0, timer: timer, hurried: hurried,
+	}
 	l.add(le.ID, c, now)
 	return c
 }
@@ -260,7 +271,7 @@ func (l *Lessor) Renew(id int64, now time.Duration) (ttl int64, err error) {
 // prolong restarts a lease's TTL from the time now. If the lease already has a later deadline, as
 // it may after a leader change, that deadline is kept.
 func (l *Lessor) prolong(id int64, c leaseState, now time.Duration) (ttl int64) {
-	c.deadline, c.renewed = max(c.deadline, now+seconds(c.ttl)), true
+	c.deadline, c.renewed, c.hurried = max(c.deadline, now+seconds(c.ttl)), true, false
 	l.leases[id] = c
 	return c.ttl
 }

@@ -23,13 +23,11 @@ type modelLease struct {
 	// checkpointAt is the time of the lease's next checkpoint, or 0 if it needs none.
 	checkpointAt                           time.Duration
 	expiring, recorded, recording, suspect bool
-	inherited                              bool // this leader has neither granted nor renewed the lease
 }
 
 // modelLessor is a naive Lessor that scans all leases for every operation.
 type modelLessor struct {
 	leading bool
-	since   time.Duration
 	leases  map[int64]*modelLease
 }
 
@@ -38,18 +36,11 @@ const checkpointEvery = 20 * time.Second
 
 func (m *modelLessor) add(id, ttl int64, now, left time.Duration) *modelLease {
 	l := &modelLease{ttl: ttl, deadline: now + left, latest: now + left}
-	m.planCheckpoint(l, now)
-	m.leases[id] = l
-	return l
-}
-
-func (m *modelLessor) planCheckpoint(l *modelLease, now time.Duration) {
-	l.checkpointAt = 0
-	if led := now - m.since; l.inherited && led < checkpointEvery {
-		l.checkpointAt = now + max(led, time.Second)
-	} else if secs(l.ttl) > checkpointEvery {
+	if secs(ttl) > checkpointEvery {
 		l.checkpointAt = now + checkpointEvery
 	}
+	m.leases[id] = l
+	return l
 }
 
 // The method suspected marks the expired lease as suspect. The argument left is how long the lease
@@ -114,7 +105,7 @@ func (m *modelLessor) renew(id int64, now time.Duration) error {
 		return lease.ErrCheckpointed
 	}
 	l.deadline = max(l.deadline, now+secs(l.ttl))
-	l.latest, l.inherited = l.deadline, false
+	l.latest = l.deadline
 	return nil
 }
 
@@ -126,9 +117,9 @@ func (m *modelLessor) checkpoints(now time.Duration, limit int) (out []lease.Lea
 	for _, id := range ids {
 		l := m.leases[id]
 		for len(out) < limit && l.checkpointAt != 0 && l.checkpointAt <= now {
-			m.planCheckpoint(l, now)
+			l.checkpointAt = now + checkpointEvery
 			left := int64((l.deadline - now + time.Second - 1) / time.Second)
-			if l.checkpointAt != 0 && l.deadline > now && left <= l.ttl && !l.suspect && !l.expiring && !l.recording {
+			if l.deadline > now && left < l.ttl && !l.suspect && !l.expiring && !l.recording {
 				l.recording = true
 				out = append(out, lease.Lease{ID: id, TTL: l.ttl, Remaining: left})
 			}
@@ -184,15 +175,14 @@ func playLessor(_ *testing.T, h *modeltest.History) error {
 			h.Logf("at %v: promote with an extension of %v", now, secs(id))
 			term++
 			l.Promote(now, term, tableOf(maps.Values(table)), secs(id))
-			m.leading, m.since, m.leases = true, now, map[int64]*modelLease{}
+			m.leading, m.leases = true, map[int64]*modelLease{}
 			for lid, le := range table {
-				left := le.TTL + id
+				ttl := le.TTL
 				if le.Remaining > 0 {
-					left = min(le.TTL, le.Remaining)
+					ttl = min(ttl, le.Remaining)
 				}
-				n := m.add(lid, le.TTL, now, secs(left))
-				n.recorded, n.inherited = le.Remaining > 0, true
-				m.planCheckpoint(n, now)
+				n := m.add(lid, le.TTL, now, secs(ttl)+secs(id))
+				n.recorded = le.Remaining > 0
 				if le.Suspect != 0 {
 					n.suspected(now, max(secs(le.Suspect)-now, 0))
 				}

@@ -20,7 +20,7 @@
 //	inflight.go    follows batches into the log, and proposes the lost ones again
 //	succession.go  gives up a dead or silent leader, and ranks the candidates
 //	reads.go       the read barrier (ReadIndex)
-//	leases.go      renewals, remaining times and expiry
+//	leases.go      renewals and expiry; leases_remaining.go records remaining times
 //	suspects.go    retains leases when too many expire at once
 //	confchange.go  membership changes and their safety rules
 //	applygate.go   delays a membership change until its commit is on disk

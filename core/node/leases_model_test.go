@@ -25,7 +25,7 @@ type countdown struct {
 	// bounds of the remaining time; they differ only if the lease is kept past its expiry
 	left, most time.Duration
 	look       time.Duration // time until the next TTL checkpoint
-	inherited  bool          // this leader has neither granted nor renewed the lease
+	hurried    bool          // the last term was short, and the lease has not been renewed since
 	// the lease has a registration, so it is kept for a while after it expires
 	registered bool
 }
@@ -44,23 +44,24 @@ type countdowns struct {
 	*trio
 	leases           map[int64]*countdown
 	renewed, expired uint64
-	led              time.Duration // since the last election, on the lease clock
+	led, unrecorded  time.Duration // since the last election and the last TTL checkpoint
 }
 
 // pass advances the leases by one tick of length d. If renewalWaits is set, a renewal is pending,
 // and no lease expires.
 func (m *countdowns) pass(d time.Duration, renewalWaits bool) {
 	m.tick()
-	m.led += d
+	m.led, m.unrecorded = m.led+d, m.unrecorded+d
 	for id, l := range m.leases {
 		l.left, l.most, l.look = l.left-d, l.most-d, l.look-d
-		if early := l.inherited && m.led < noteEvery; l.look <= 0 && (early || l.ttl() > noteEvery) {
+		if l.look <= 0 && (l.hurried || l.ttl() > noteEvery) {
 			l.look = noteEvery
-			if early {
-				l.look = m.led
+			if l.hurried {
+				l.look = min(max(m.led, time.Second), noteEvery)
 			}
-			if left := int64((l.left + time.Second - 1) / time.Second); l.Suspect == 0 && left > 0 && left <= l.TTL {
-				l.Remaining = left
+			left := int64((l.left + time.Second - 1) / time.Second)
+			if l.Suspect == 0 && left > 0 && (left < l.TTL || l.hurried) {
+				l.Remaining, m.unrecorded = min(left, l.TTL), 0
 			}
 		}
 		// expireEmpty ends a suspect lease that has no registration. It runs only once a second, so
@@ -108,7 +109,7 @@ func (m *countdowns) ask(at uint64, id int64, peek bool) error {
 		}
 		l.Suspect, l.Remaining, want.Lease = 0, 0, leaseReply{ttl: l.TTL}
 		l.set(max(l.left, l.ttl()))
-		l.inherited = false
+		l.hurried = false
 		m.renewed++
 	}
 	if got, ok := m.done[ticket]; !ok || got.Lease != want.Lease || !errors.Is(got.Err, want.Err) {
@@ -119,14 +120,20 @@ func (m *countdowns) ask(at uint64, id int64, peek bool) error {
 
 func (m *countdowns) newLeader(id uint64) {
 	m.elect(id)
+	hurried, credit := m.led < noteEvery, min(max(m.unrecorded, 0), time.Second)
 	m.led = 0
 	for _, l := range m.leases {
-		l.look, l.inherited = time.Second, true
+		l.look, l.hurried = noteEvery, hurried
+		if hurried {
+			l.look = max(time.Second-credit, 1)
+		}
 		switch {
 		case l.Suspect != 0:
 			l.keep(m.epoch + m.now)
+		case l.Remaining > 0 && hurried:
+			l.set(time.Duration(l.Remaining)*time.Second - credit)
 		case l.Remaining > 0:
-			l.set(time.Duration(l.Remaining) * time.Second)
+			l.set(time.Duration(l.Remaining+1) * time.Second)
 		default:
 			l.set(l.ttl() + time.Second)
 		}
@@ -170,6 +177,7 @@ func playCountdowns(t *testing.T, h *modeltest.History) error {
 	first, _ := h.Next()
 	m := &countdowns{trio: newGroup(t, min(1+uint64(first[0]%8), 3), keepingAll), leases: map[int64]*countdown{}}
 	m.now, m.epoch = 10*time.Minute, 1000*time.Hour
+	m.led, m.unrecorded = m.now, m.now
 	m.ticks(3)
 	for s, more := h.Next(); more; s, more = h.Next() {
 		id, at := 1+int64(s[1]%3), 1+uint64(s[2])%m.size

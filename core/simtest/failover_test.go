@@ -175,9 +175,17 @@ func TestALeaderRefusesAWriteOfItsEarlierTerm(t *testing.T) { runSeeds(t, staleF
 
 // Each new leader would otherwise start every TTL again.
 func TestALeaseExpiresAlthoughNoLeaderOutlastsItsTTL(t *testing.T) {
-	const lease, ttl, term = 1 << 50, 5, 1500 * time.Millisecond
-	runSeeds(t, func(o *Options) {
-		o.Members, o.Clients, o.Watchers, o.Duration, o.shape = 3, 1, 1, 20*time.Second, small()
+	for _, term := range []time.Duration{700 * time.Millisecond, 3 * time.Second} {
+		t.Run(fmt.Sprint(term), func(t *testing.T) { runSeeds(t, killedEvery(term)) })
+	}
+}
+
+// killedEvery configures a run in which one lease is never renewed, and each leader is killed.
+func killedEvery(term time.Duration) func(*Options) {
+	const lease, ttl = 1 << 50, 5
+	return func(o *Options) {
+		o.Members, o.Clients, o.Watchers, o.Duration, o.shape = 3, 3, 1, 25*time.Second, small()
+		o.leasesOnly = true
 		o.script = func(w *World) {
 			campaign(w)
 			w.after(time.Second, func() {
@@ -199,5 +207,5 @@ func TestALeaseExpiresAlthoughNoLeaderOutlastsItsTTL(t *testing.T) {
 				}
 			})
 		}
-	})
+	}
 }

@@ -50,7 +50,13 @@ func (c candidate) beats(o candidate) bool {
 func (b *base) hasFastFailover() bool { return b.cfg.View().Level >= machine.FailoverSince }
 
 // Gone reports that a peer has closed its connections, and accepts no new one.
-func (s *Stepper) Gone(id uint64) { s.succession.giveUp(id, "its connections are closed") }
+func (s *Stepper) Gone(id uint64) {
+	if c := &s.succession; c.isRanking() && c.best.id == id {
+		c.stand()
+	} else {
+		c.giveUp(id, "its connections are closed")
+	}
+}
 
 // AwaitsSuccessor reports whether this member has lost its leader so recently that the leader may return,
 // or another may be about to win. Clients should wait for that, and not be sent to other members.
@@ -92,8 +98,13 @@ func (c *succession) giveUp(leader uint64, reason string) {
 	}
 
 	c.cfg.Logger.Info("giving up the leader", "leader", formatID(leader), "because", reason)
-	c.ticksLeft, c.best = successionTicks, candidate{}
 	c.r.ForgetLeader()
+	c.stand()
+}
+
+// stand begins the ranking, with this member as the first candidate.
+func (c *succession) stand() {
+	c.ticksLeft, c.best = successionTicks, candidate{}
 	c.campaign()
 }
 

@@ -60,6 +60,25 @@ func TestASplitVoteIsRepeatedWithoutATick(t *testing.T) {
 	}
 }
 
+func TestTheNextCandidateSucceedsIfTheBestIsGoneToo(t *testing.T) {
+	c := newGroup(t, 5)
+	c.ticks(2)
+	c.lose = func(from uint64, e Envelope) bool { return from == 1 || e.To <= 2 }
+	for _, id := range []uint64{3, 4, 5, 2} {
+		c.steps[id].Gone(1)
+	}
+	c.settle()
+
+	c.isolate(1, 2)
+	for id := range uint64(3) {
+		c.steps[id+3].Gone(2)
+		c.settle()
+	}
+	if got := c.steps[5].Leader(); got != 3 {
+		t.Errorf("member %d leads", got)
+	}
+}
+
 func TestAMinorityThatGivesUpDeposesNobody(t *testing.T) {
 	c := raisedTrio(t)
 	term := c.steps[1].Term()

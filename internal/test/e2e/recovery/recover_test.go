@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/musterhq/muster/core/node"
@@ -20,14 +21,18 @@ func TestSurvivorRecoversClusterWithAllAcknowledgedWrites(t *testing.T) {
 	for name, byFlag := range map[string]bool{"by command": false, "by --force-new-cluster": true} {
 		t.Run(name, func(t *testing.T) {
 			slot.Parallel(t)
-			c := harness.StartCluster(t, 3)
+			c := harness.StartStableCluster(t, 3)
 			cl := harness.Connect(t, c.Endpoints()...)
 			leader := c.Leader(t, cl)
 			load := c.Load(t, nil)
 			harness.Eventually(t, "more than 500 keys are written", func() bool { return load.Count() > 500 })
+			leader.Signal(t, syscall.SIGSTOP) // the others would replace a killed leader, and write more
 			for _, m := range c.Members {
-				m.Kill()
+				if m != leader {
+					m.Kill()
+				}
 			}
+			leader.Kill()
 			load.End()
 
 			if byFlag {

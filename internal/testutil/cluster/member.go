@@ -14,8 +14,9 @@ import (
 // ReadyLine is the message that a member logs once it serves clients.
 const ReadyLine = "ready to serve client requests"
 
-// FastElections holds the flags that halve raft's default timeouts.
-var FastElections = []string{"--heartbeat-interval=50", "--election-timeout=500"}
+// FastElections holds the flags that shorten raft's default timeouts. A leader that a busy machine stalls
+// for the election timeout is replaced.
+var FastElections = []string{"--heartbeat-interval=50", "--election-timeout=750"}
 
 // FastReconnect makes a gRPC client notice a restarted member quickly. By default, gRPC waits a
 // second or more before it reconnects.

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
@@ -128,7 +129,8 @@ func awaitDispatch(t *testing.T, metricsAddrs []string) (member int) {
 		before = append(before, count(i))
 	}
 
-	harness.Eventually(t, "the agent relays dispatch streams", func() bool {
+	// Rendering the metrics is costly, and quicker polls would starve the queue.
+	cluster.Eventually(t, harness.SettleTime, 100*time.Millisecond, "the agent relays dispatch streams", func() bool {
 		member = (member + 1) % len(metricsAddrs)
 		return count(member) > before[member]+200
 	})

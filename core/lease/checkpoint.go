@@ -56,14 +56,14 @@ func (l *Lessor) scheduleCheckpoint(id int64, c leaseState, now time.Duration) {
 // be worth a log entry.
 func (l *Lessor) nextCheckpoint(c leaseState, now time.Duration) time.Duration {
 	every := l.cfg.CheckpointInterval
-	if c.timer && every > 0 {
-		return now + min(every, l.timerInterval(c))
+	if every < 0 || (seconds(c.ttl) <= every && !c.timer && !c.hurried) {
+		return 0
+	}
+	if c.timer {
+		every = min(every, l.timerInterval(c))
 	}
 	if c.hurried {
-		return now + min(every, l.hurriedInterval(c, now))
-	}
-	if every < 0 || seconds(c.ttl) <= every {
-		return 0
+		every = min(every, l.hurriedInterval(c, now))
 	}
 	return now + every
 }

@@ -2,7 +2,6 @@ package lease_test
 
 import (
 	"fmt"
-	"maps"
 	"testing"
 	"time"
 
@@ -14,6 +13,8 @@ type successiveTerms struct {
 	*lease.Lessor
 	table map[int64]lease.Lease
 	now   time.Duration
+
+	timerKey string // if set, it is attached to the first lease
 
 	checkpoints int
 	firstExpiry time.Duration
@@ -29,8 +30,17 @@ func withLeases(count, ttl int64) *successiveTerms {
 
 // lead runs one term.
 func (s *successiveTerms) lead(length time.Duration) {
+	table := lease.NewTable()
+	for _, le := range s.table {
+		if err := table.Restore(le); err != nil {
+			panic(err)
+		}
+	}
+	if s.timerKey != "" {
+		table.Attach([]byte(s.timerKey), 1)
+	}
 	s.NoteLeader(s.now)
-	s.Promote(s.now, s.Term()+1, tableOf(maps.Values(s.table)), time.Second)
+	s.Promote(s.now, s.Term()+1, table.Publish, time.Second)
 	for end := s.now + length; s.now < end; s.now += 100 * time.Millisecond {
 		for _, le := range s.Checkpoints(s.now, 2000) {
 			s.table[le.ID] = le
@@ -63,6 +73,17 @@ func TestLeasesExpireAlthoughEveryTermIsShort(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+func TestATimerEndsAlthoughEveryTermIsShort(t *testing.T) {
+	s := withLeases(1, 8)
+	s.timerKey = "mail/marks/time/1"
+	for s.now < 12*time.Second {
+		s.lead(700 * time.Millisecond)
+	}
+	if s.firstExpiry < 8*time.Second {
+		t.Errorf("the timer of 8 s ended after %v", s.firstExpiry)
 	}
 }
 

@@ -162,13 +162,13 @@ func (l *Lessor) lookup(id int64, now time.Duration) (leaseState, bool) {
 // load starts tracking a lease that already existed when this member became the leader.
 func (l *Lessor) load(le Lease, now time.Duration) leaseState {
 	deadline, timer := now+le.initialTTL(), l.table().isTimer(le.ID)
-	hurried := !timer && l.mustHurry(le)
-	switch {
-	case timer:
+	if timer {
 		l.timers++
-	case hurried && le.Remaining > 0:
+	}
+	hurried := l.mustHurry(le)
+	if hurried && le.Remaining > 0 {
 		deadline -= l.elections.credit
-	default:
+	} else if !timer {
 		deadline += l.extend
 	}
 	if simbug.On(simbug.NoExtension) {

@@ -38,8 +38,9 @@ func (f *failover) monitorAttempt(
 	}
 
 	monitored, cancel := context.WithCancelCause(ctx)
-	timer := time.AfterFunc(overdueAfter, func() { //nolint:contextcheck // the monitor outlives the call
+	timer := time.AfterFunc(overdueAfter, func() {
 		d := &dependent{cancel: cancel}
+		//nolint:contextcheck // the monitor outlives the call
 		m.overdue.add(f.root, d, func(ctx context.Context) { f.monitorOverdue(ctx, m) })
 		context.AfterFunc(monitored, func() { m.overdue.remove(d) })
 	})

@@ -10,7 +10,8 @@ import (
 // kernel closes its connections and refuses new ones.
 func (m *member) closeConnections() {
 	for _, peer := range m.w.members {
-		if life := peer.incarnation; peer != m && m.w.net.reaches(m, peer) {
+		if peer != m && m.w.net.reaches(m, peer) {
+			life := peer.incarnation
 			m.w.after(m.w.between(100*time.Microsecond, 3*time.Millisecond), func() { peer.loseStream(life, m, true) })
 		}
 	}

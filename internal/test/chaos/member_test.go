@@ -32,6 +32,8 @@ func (m *member) command() []string {
 		c = append(c, "unshare", "--time", "--monotonic", s, "--boottime", s)
 	}
 	c = append(c, muster, "server", "--allow-insecure", "--dns-listen=", m.cluster.initial, "--initial-cluster-state="+m.state)
+	// The load compacts only what every watcher has received. A member on a small volume would compact more.
+	c = append(c, "--auto-compaction-retention=0")
 	return slices.Concat(c, m.Flags(), testcluster.FastElections, m.host.args)
 }
 

@@ -125,6 +125,9 @@ func TestReadmeFiguresMatchMeasurements(t *testing.T) {
 	rates := ratios(t, "Beside NATS JetStream", "Ratio", "Delay") // of three members
 	says("typically %.1f times as fast as NATS JetStream", median(rates))
 	says("from %v to %v times", rates[0], rates[len(rates)-1])
+	says("for %v s, and a frozen one for %.1f s",
+		measured(t, "`kill`, Muster", "Writes")[0], measured(t, "`freeze`, Muster", "Writes")[0])
+	says("reads pause for %.1f s", measured(t, "`kill`, etcd", "Reads")[0])
 	says("Killing members 200 times under load lost no data, and stopped writes for at most %v s",
 		slices.Max(measured(t, "Members are killed 200 times under load", "Result")))
 	current := measured(t, "Until all hosts are current after the leader is killed", "10,000 hosts†")

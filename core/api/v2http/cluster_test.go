@@ -55,6 +55,10 @@ func TestThreeMembersMatchEtcd(t *testing.T) {
 	alone.await(t, exchange{Method: "GET", Path: "/v2/members/leader", Status: http.StatusServiceUnavailable, Await: true}).read()
 	var asked sync.WaitGroup // used instead of t.Parallel, which is limited to GOMAXPROCS
 	for _, x := range steps {
+		if x.Method == http.MethodPut {
+			// Unlike etcd, Muster says that a write which it has never proposed had no effect.
+			x.Body = strings.Replace(x.Body, "request timed out", "no leader", 1)
+		}
 		asked.Go(func() {
 			t.Run(x.ID, func(t *testing.T) {
 				r := *alone

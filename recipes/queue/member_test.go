@@ -52,6 +52,9 @@ func runBusy(t *testing.T, name string, test func(*busy)) {
 	})
 }
 
+// endless is the value of an item that occupies its worker until the workers stop.
+const endless = "endless"
+
 // work runs three workers on a new client until stop is called.
 func (b *busy) work() (stop func()) {
 	ctx, cancel := context.WithCancel(b.Context())
@@ -59,6 +62,10 @@ func (b *busy) work() (stop func()) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		b.is(queue.Work(ctx, q, 3, func(_ context.Context, item *queue.Item) error {
+			if string(item.Value) == endless {
+				<-ctx.Done()
+				return nil
+			}
 			b.mu.Lock()
 			defer b.mu.Unlock()
 			b.handled[string(item.Value)]++
@@ -112,11 +119,15 @@ func TestTheMemberDispatchesABusyQueue(t *testing.T) {
 		b.drained(stop)
 	})
 	runBusy(t, "a consumer without a stream gets a share", func(b *busy) {
+		// A shared item goes to a random wait slot. With two workers occupied, the third is never idle
+		// for long enough to get a slot, so the first share must reach the new consumer.
 		stop := b.work()
+		b.produce(10)
+		put(b.T, b.mine, text(endless), text(endless))
 		b.produce(40)
 		call := b.wait(b.join(b.other), 1)
-		b.produce(10 * 32)
-		pass(moment)
+		b.equal(len(b.keys("q/waiting/")), 1)
+		b.produce(2 * 32)
 		stop()
 		call.giveUp()
 		<-call.done

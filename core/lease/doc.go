@@ -18,8 +18,9 @@
 //
 //   - A lease never expires before its TTL has passed since the last acknowledged renewal, as
 //     measured by the leader's monotonic clock.
-//   - A lease may expire late, because a new leader restarts every TTL. The delays of queues lose
-//     only a few seconds; see timer.go. The leader's clock also stops while renewals cannot reach it.
+//   - A lease may expire late, because a new leader restarts every TTL. Repeated elections cannot do
+//     that for ever; see elections.go. The delays of queues lose only a few seconds; see timer.go. The
+//     leader's clock also stops while renewals cannot reach it.
 //   - A lease that becomes suspect when it expires is kept until the suspicion ends, and can still
 //     be renewed. See Breaker.
 //   - While a lease's expiry or checkpoint is being committed, its renewals wait for the outcome.

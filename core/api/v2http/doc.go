@@ -58,6 +58,7 @@
 //     lease. Keys attached to leases granted through v3 show no expiration.
 //   - /v2/stats/self has no append counts and no leader start time. /v2/stats/store counts the
 //     requests to this member, and counts ended leases as expirations.
+//   - A write that waits in vain for a leader fails with "no leader" instead of "request timed out".
 //   - There is no guest access: with authentication enabled, anonymous requests are rejected.
 //   - The client port's cross-origin rules apply: only --cors admits other sites.
 //   - Users and roles are shared with v3 (auth.go). A role must exist before it is granted, and the

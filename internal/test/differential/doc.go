@@ -83,6 +83,8 @@
 //     that revision drops the new version from etcd's index. etcd's HashKV then omits the version,
 //     and etcd crashes on the next access to the key.
 //   - etcd crashes when its last voter is removed.
+//   - A write that waits in vain for a leader fails with "no leader", so its caller knows that it had
+//     no effect. etcd answers "request timed out".
 //   - etcd may return a stale result for a transaction that contains only comparisons.
 //   - etcd applies a put that exceeds the quota, although it returns an error.
 //   - In etcd, a NOSPACE alarm stays until it is disarmed. Muster clears it once an eighth of the

@@ -3,6 +3,7 @@ package queue_test
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -104,6 +105,12 @@ func TestCancelKnowsItsOutcomeAfterAFault(t *testing.T) {
 		}
 		r.equal(len(r.keys("q/")), 0)
 	})
+	run(t, "a lost response for several items", func(r *rig) {
+		ids := append(r.put("ab"), r.putLater("cd")...)
+		r.At(writing, recipetest.LoseResponse)
+		r.cancels(ids, "ready ready delayed delayed", nil)
+		r.equal(len(r.keys("q/")), 0)
+	})
 	run(t, "a lost request, while the item runs", func(r *rig) {
 		w, ids := r.join(r.other), r.put("a")
 		r.At(writing, recipetest.After(recipetest.LoseRequest, func() {
@@ -179,5 +186,26 @@ func TestCancelSearchesTheDelayedItemsOnce(t *testing.T) {
 		r.equal(r.Count("^Range q/held/"), 1)
 		r.cancels(ids[1:], "delayed delayed delayed", nil)
 		r.equal(r.Count("^Range q/held/") <= 3, true)
+	})
+}
+
+func TestManyIDsCostFewWrites(t *testing.T) {
+	putHundred := func(r *rig, m queue.Message) []string {
+		return put(r.T, r.other, slices.Repeat([]queue.Message{m}, 100)...)
+	}
+	run(t, "to cancel", func(r *rig) {
+		ids := putHundred(r, queue.Message{})
+		r.Count("")
+		r.cancels(ids, strings.TrimSpace(strings.Repeat("ready ", 100)), nil)
+		r.equal(r.Count(writing), 3)
+		r.equal(len(r.keys("q/")), 0)
+	})
+	run(t, "to expedite", func(r *rig) {
+		ids := putHundred(r, queue.Message{Delay: time.Hour})
+		r.Count("")
+		r.equal(len(must.Get(r.mine.Expedite(r.Context(), ids...))), 100)
+		r.equal(r.Count(writing), 3)
+		r.equal(len(r.keys("q/ready/")), 100)
+		r.equal(len(r.keys("q/held/"))+len(r.keys("q/marks/")), 0)
 	})
 }

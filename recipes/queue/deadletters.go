@@ -48,7 +48,7 @@ func (q *Queue) list(ctx context.Context, place, after string) iter.Seq2[Entry, 
 		var orphans []sdk.KV
 		entries := entryReader{Queue: q}
 		for from, first := q.key(place, after, "\x00"), true; ; first = false {
-			r, err := q.client.Get(ctx, from, sdk.WithRange(sdk.PrefixEnd(q.key(place))), sdk.WithLimit(batchLen))
+			r, err := q.client.Get(ctx, from, sdk.WithRange(sdk.PrefixEnd(q.key(place))), sdk.WithLimit(bulkLen))
 			if err == nil && first {
 				orphans, err = q.pendingFor(ctx, place, r.Header.Revision)
 				orphans = slices.DeleteFunc(orphans, func(kv sdk.KV) bool { return kv.Key < from })

@@ -80,7 +80,7 @@ func (l *listing) yieldNext(ctx context.Context, limit int, states []State) (mor
 	}
 
 	l.due = map[int64]time.Time{}
-	for page := range slices.Chunk(places, batchLen) {
+	for page := range slices.Chunk(places, bulkLen) {
 		if more, err := l.yieldPage(ctx, rev, page); !more {
 			return false, err
 		}

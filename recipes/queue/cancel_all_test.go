@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
@@ -59,7 +58,7 @@ func TestCancelAllLeavesOnlyClaimsAndThePause(t *testing.T) {
 		r.put("ab")
 		r.putLater("cd")
 		r.At(writing, recipetest.LoseResponse)
-		must.Get(r.mine.CancelAll(r.Context()))
+		r.purges(4)
 		r.equal(len(r.keys("q/")), 0)
 	})
 }

@@ -323,11 +323,7 @@ func (k *checker) checkSpace(ctx context.Context) error {
 	if puts == 0 {
 		return nil // a full store accepts deletes
 	}
-	statusCtx, cancel := context.WithTimeout(ctx, k.timeout())
-	defer cancel()
-	// The check is skipped if the caller may not read the status.
-	s, err := pb.NewMaintenanceClient(k.Conn).Status(statusCtx, &pb.StatusRequest{})
-	if err == nil && s.DbSizeQuota > 0 && s.DbSizeInUse+k.need > s.DbSizeQuota {
+	if s, fits := k.hasSpace(ctx, k.need); !fits {
 		if err := k.checkSpaceAfterCompaction(k.need, s.DbSizeInUse, s.DbSizeQuota); err != nil {
 			return err
 		}
@@ -337,6 +333,15 @@ func (k *checker) checkSpace(ctx context.Context) error {
 		return refuse(sdk.ErrNoSpace, "the NOSPACE alarm is raised, so the cluster accepts no new values")
 	}
 	return nil
+}
+
+// hasSpace reports whether that many more bytes fit in the cluster's quota, or if the caller may not
+// read the status.
+func (c Cluster) hasSpace(ctx context.Context, need int64) (_ *pb.StatusResponse, fits bool) {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout())
+	defer cancel()
+	s, err := pb.NewMaintenanceClient(c.Conn).Status(ctx, &pb.StatusRequest{})
+	return s, err != nil || s.DbSizeQuota <= 0 || s.DbSizeInUse+need <= s.DbSizeQuota
 }
 
 // checkSpaceAfterCompaction checks changes that fit only if the cluster discards history for them.

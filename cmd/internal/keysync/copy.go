@@ -102,10 +102,16 @@ func (k *copier) run(ctx context.Context) error {
 	parts, keys, all := 0, 0, &checker{Cluster: k.Cluster}
 	err := k.eachPart(ctx, k.job.Checked, func(p *part) error {
 		only, parts, keys = p, parts+1, keys+p.keys
+		if !k.job.Prefix {
+			return nil
+		}
 		return p.check(ctx, all)
 	})
 	if err != nil {
 		return err
+	}
+	if !k.job.Prefix {
+		return k.applyOneKey(ctx, only)
 	}
 
 	k.result.Keys = keys
@@ -119,10 +125,30 @@ func (k *copier) run(ctx context.Context) error {
 			return k.apply(ctx, p)
 		})
 	}
-	if err != nil || !k.job.Move || !k.job.Prefix {
+	if err != nil || !k.job.Move {
 		return err
 	}
 	return k.checkSourceEmpty(ctx)
+}
+
+// applyOneKey first sends the changes unchecked, because the cluster makes or refuses one transaction
+// as a whole. Only a refusal needs the probes, which name its cause or divide the transaction.
+func (k *copier) applyOneKey(ctx context.Context, p *part) error {
+	if _, fits := k.hasSpace(ctx, int64(p.bytes)); fits && len(p.Changes) > 0 {
+		p.batches = [][]*Change{p.changes()}
+		err := k.apply(ctx, p)
+		_, conflict := errors.AsType[*ConflictError](err)
+		if err == nil || conflict || k.result.Unknown || isTransient(err) {
+			k.result.Keys = p.keys
+			return err
+		}
+	}
+
+	if err := p.check(ctx, &checker{Cluster: k.Cluster}); err != nil {
+		return err
+	}
+	k.result.Keys = p.keys
+	return k.apply(ctx, p)
 }
 
 // begin chooses the revision, and checks that both places can be used.
@@ -161,13 +187,17 @@ func (p *part) add(c Change) {
 	p.Changes, p.bytes = append(p.Changes, c), p.bytes+overhead+len(c.Key)+len(c.New)
 }
 
-// check divides the part into transactions, or returns the reason why the cluster would refuse it.
-func (p *part) check(ctx context.Context, k *checker) error {
+func (p *part) changes() []*Change {
 	changes := make([]*Change, len(p.Changes))
 	for i := range changes {
 		changes[i] = &p.Changes[i]
 	}
-	err := k.check(ctx, &p.Plan, changes)
+	return changes
+}
+
+// check divides the part into transactions, or returns the reason why the cluster would refuse it.
+func (p *part) check(ctx context.Context, k *checker) error {
+	err := k.check(ctx, &p.Plan, p.changes())
 	return cmp.Or(err, p.Refusal)
 }
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/internal/keyspace"
 	stored "github.com/musterhq/muster/internal/protocol/sequence"
@@ -77,6 +78,7 @@ func (k *copier) missingSource(ctx context.Context) error {
 // checkFoldersAbove refuses a destination inside a queue or a topic, whose other keys the
 // comparison does not see.
 func (k *copier) checkFoldersAbove(ctx context.Context) error {
+	var reads []*pb.RequestOp
 	to := k.job.To
 	for i, depth := 1, 0; i < len(to) && depth < maxV2Depth; i++ {
 		if to[i] != '/' {
@@ -89,15 +91,33 @@ func (k *copier) checkFoldersAbove(ctx context.Context) error {
 				_, r.RangeEnd = prefixRange(string(r.Key))
 				r.KeysOnly = true
 			}
-			// A caller needs no permission for the folders above the destination.
-			resp, err := k.get(ctx, r)
-			if err != nil && !isDenied(err) {
-				return err
-			}
-			for _, kv := range resp.GetKvs() {
-				if owner := recipeOf(string(kv.Key), kv.Value); owner.contains(to) {
-					return owner.refuse(to)
-				}
+			reads = append(reads, &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}})
+		}
+	}
+	return k.checkOwners(ctx, reads)
+}
+
+// checkOwners refuses the destination if one of the reads finds a recipe that contains it. A caller
+// needs no permission for those keys, so it halves the reads until the cluster accepts them.
+func (k *copier) checkOwners(ctx context.Context, reads []*pb.RequestOp) error {
+	if len(reads) == 0 {
+		return nil
+	}
+	resp, err := k.txn(ctx, &pb.TxnRequest{Success: reads})
+	switch half := len(reads) / 2; {
+	case half > 0 && (isDenied(err) || isTooLarge(err) || isStatus(err, rpctypes.ErrGRPCTooManyOps)):
+		if err := k.checkOwners(ctx, reads[:half]); err != nil {
+			return err
+		}
+		return k.checkOwners(ctx, reads[half:])
+	case err != nil && !isDenied(err):
+		return err
+	}
+
+	for _, r := range resp.GetResponses() {
+		for _, kv := range r.GetResponseRange().GetKvs() {
+			if owner := recipeOf(string(kv.Key), kv.Value); owner.contains(k.job.To) {
+				return owner.refuse(k.job.To)
 			}
 		}
 	}

@@ -171,6 +171,27 @@ func TestAMoveKeepsWhatOthersWriteAtAnyStep(t *testing.T) {
 	}
 }
 
+func TestOneKeyIsCopiedOrMovedWithOneWrite(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.put("/a/k", "v")
+		for _, o := range []Copy{{From: "/a/k", To: "/b/k"}, {From: "/a/k", To: "/e/", Move: true}} {
+			writes := 0
+			r.conn.onWrite = func(send func() error) error {
+				writes++
+				return send()
+			}
+			const plenty = 1000
+			counter, cluster := &dyingConn{r.conn, plenty}, r.Cluster
+			cluster.Conn = counter
+
+			result := must.Have(cluster.Copy(t.Context(), o))(t)
+			if requests := (plenty - counter.steps) / 2; result.Created != 1 || writes != 1 || requests > 10 {
+				t.Errorf("%+v: got %+v after %d requests, of which %d wrote", o, result, requests, writes)
+			}
+		}
+	})
+}
+
 func TestACopyIsAtomicUpToTheStatedSize(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		for _, c := range []struct {
@@ -296,6 +317,8 @@ func TestWhatAMoveRefuses(t *testing.T) {
 		"a read-only source":       {granted("/a/", "/b/"), "/a/ /b/ prefix", sdk.ErrPermissionDenied, "write /a/1"},
 		"a read-only destination":  {granted("/b/", "/a/"), "/a/ /b/ prefix", sdk.ErrPermissionDenied, "write /b/1"},
 		"a hidden destination":     {granted("/c/", "/a/"), "/a/ /b/ prefix", sdk.ErrPermissionDenied, "read /b/"},
+		"one key to a full quota":  {func(r *rig) { r.quota("/b/", 0) }, "/a/1 /b/", sdk.ErrQuotaExceeded, "quota set"},
+		"one read-only key":        {granted("/a/", "/b/"), "/a/1 /b/", sdk.ErrPermissionDenied, "write /a/1"},
 		"just enough grants":       {granted("/c/", "/a/x/", "/b/y/"), "/a/x/ /b/y/ prefix", nil, ""},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -6,6 +6,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// Adopt makes this process the parent of its orphaned descendants, as PID 1 is.
+func Adopt() {
+	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // only emulators lack it
+}
+
 // Collect reaps the children that have exited, other than the process except and the commands in
 // [Run]. The kernel shows one exited child at a time, so one of those can hide the rest. Collect
 // then returns false, and must be called again shortly.

@@ -3,9 +3,6 @@ package registrar
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
-	"io/fs"
 	"maps"
 	"net"
 	"net/netip"
@@ -15,7 +12,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/cmd/internal/support/procinfo"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/process/sockets"
@@ -23,62 +19,9 @@ import (
 	lib "github.com/musterhq/muster/registrar"
 )
 
-const (
-	// listenWait is how long a command that listens nowhere gets no traffic. Its port may be nominal,
-	// or translated in a way that the socket table does not show.
-	listenWait = time.Minute
-	// placeholderWait replaces listenWait once the command itself is sleep(1). It then starts nothing
-	// more, and probably only holds the registration.
-	placeholderWait = 20 * time.Second
-	// The socket table is read every portPoll. While a port is awaited, the gaps grow to that from a
-	// tenth of it.
-	portPoll = time.Second
-)
-
-// A portRule decides from a command's listeners whether it gets traffic. It does no I/O.
-type portRule struct {
-	ports    []uint16        // the registered TCP ports
-	awaited  []uint16        // those that must listen before the command gets traffic
-	listened map[uint16]bool // those that have listened
-	since    time.Time       // when the wait for a listener began
-	sleeps   bool            // see placeholderWait
-}
-
-// judge returns the result for the ports that listen now. These are the registered ports that
-// accept connections, and the command's other ports.
-func (r *portRule) judge(open []uint16, now time.Time) probe.Result {
-	// Another port may stand for a translated one, but it may also be a temporary one of a command
-	// whose port is nominal. So when it closes, the wait begins anew.
-	other := slices.IndexFunc(open, func(p uint16) bool { return !slices.Contains(r.ports, p) })
-	if r.since.IsZero() || other >= 0 {
-		r.since = now
-	}
-	wait := listenWait
-	if r.sleeps {
-		wait = placeholderWait
-	}
-	for _, p := range r.ports {
-		r.listened[p] = r.listened[p] || slices.Contains(open, p)
-	}
-
-	result := func(status registry.Status, format string, arg any) probe.Result {
-		return probe.Result{Status: status, Output: fmt.Sprintf(format, arg), Refused: !status.Serving()}
-	}
-	closed := slices.IndexFunc(r.ports, func(p uint16) bool { return r.listened[p] && !slices.Contains(open, p) })
-	missing := slices.IndexFunc(r.awaited, func(p uint16) bool { return !r.listened[p] })
-	switch {
-	case closed >= 0:
-		return result(registry.StatusCritical, "port %d has closed", r.ports[closed])
-	case missing < 0:
-		return result(registry.StatusPassing, "port %d listens", r.awaited[0])
-	case other >= 0:
-		return result(registry.StatusPassing, "the command listens on port %d", open[other])
-	case now.Sub(r.since) < wait:
-		return result(registry.StatusCritical,
-			"nothing listens on port %d yet; if it is nominal, add --check exec:true", r.awaited[missing])
-	}
-	return result(registry.StatusPassing, "nothing listens on port %d, so it is taken as nominal", r.awaited[missing])
-}
+// The socket table is read every portPoll. While a port is awaited, the gaps grow to that from a
+// tenth of it.
+const portPoll = time.Second
 
 // A portCheck is the check of a command that has TCP ports and no other check. To the registrar it
 // is a tcp check, with the same thresholds and early detection. But it reads the socket table
@@ -93,8 +36,12 @@ type portCheck struct {
 		rule    portRule
 		host    string           // the registered address; empty until the first probe
 		isLocal bool             // host is an address of this network namespace, or a name
+		network []netip.Addr     // see networkAddrs
 		held    []sockets.Socket // the command's listeners, as last searched for
-		last    probe.Result
+		// translated has a listener for each port whose connections arrive from another address. It
+		// spares the server further connections.
+		translated map[uint16]sockets.Socket
+		last       probe.Result
 	}
 }
 
@@ -130,7 +77,7 @@ func newPortCheck(ports map[string]lib.Port) *portCheck {
 	}
 
 	var err error
-	c.mu.rule = rule
+	c.mu.rule, c.mu.translated = rule, map[uint16]sockets.Socket{}
 	c.earlier, err = sockets.Listeners()
 	if _, noProc := os.Stat("/proc/self/fd"); rule.ports == nil || cmp.Or(err, noProc) != nil {
 		return nil
@@ -139,14 +86,15 @@ func newPortCheck(ports map[string]lib.Port) *portCheck {
 }
 
 // probe runs the check.
-func (c *portCheck) probe(_ context.Context, check registry.Check) probe.Result {
+func (c *portCheck) probe(ctx context.Context, check registry.Check) probe.Result {
 	host, _, _ := net.SplitHostPort(check.Target)
 	ip, err := netip.ParseAddr(host)
 	isLocal := err != nil || sockets.IsLocal(ip)
+	network := networkAddrs(ctx, host)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.mu.host, c.mu.isLocal = host, isLocal
+	c.mu.host, c.mu.isLocal, c.mu.network = host, isLocal, network
 	res := c.lookLocked()
 	res.Changed = c.changed
 	return res
@@ -199,9 +147,7 @@ func (c *portCheck) lookLocked() probe.Result {
 	c.mu.held = slices.DeleteFunc(c.mu.held, func(s sockets.Socket) bool { return !slices.Contains(table, s) })
 	c.mu.last = c.judgeLocked(table)
 	if !c.mu.last.Status.Serving() {
-		all, known := procinfo.List()
-		processes := offspring(all, os.Getpid())
-		c.mu.held, c.mu.rule.sleeps = c.commandListeners(table, processes, known), isSleep(processes)
+		c.mu.held = commandListeners(table, c.earlier)
 		c.mu.last = c.judgeLocked(table)
 	}
 	return c.mu.last
@@ -211,83 +157,50 @@ func (c *portCheck) lookLocked() probe.Result {
 // else listens for it, such as a container engine. Another copy's listener at another address does
 // not count.
 func (c *portCheck) judgeLocked(table []sockets.Socket) probe.Result {
-	var open []uint16
-	var onPorts []netip.AddrPort // the listeners that count for a registered port
-	rule := &c.mu.rule
-	for _, s := range c.mu.held {
-		open = append(open, s.Addr.Port())
-		if slices.Contains(rule.ports, s.Addr.Port()) {
-			onPorts = append(onPorts, s.Addr)
-		}
-	}
-
+	counted := slices.Clone(c.mu.held)
 	registered, _ := netip.ParseAddr(c.mu.host)
 	for _, s := range table {
-		if !slices.Contains(rule.ports, s.Addr.Port()) {
-			continue
-		}
 		// A remote address may be translated to this host, but hardly to an older listener.
 		ip, mayArrive := s.Addr.Addr(), c.mu.isLocal || !slices.Contains(c.earlier, s)
-		if ip == registered.WithZone("") || (ip.IsUnspecified() && mayArrive) {
-			open, onPorts = append(open, s.Addr.Port()), append(onPorts, s.Addr)
+		isForIt := ip == registered.WithZone("") || slices.Contains(c.mu.network, ip) || (ip.IsUnspecified() && mayArrive)
+		if isForIt && slices.Contains(c.mu.rule.ports, s.Addr.Port()) {
+			counted = append(counted, s)
 		}
 	}
 
-	// The table does not show whether a listener's address is a mistake or the target of a
-	// translation. So that address only changes the output.
-	res := rule.judge(open, time.Now())
-	isDirect := func(l netip.AddrPort) bool { return !c.mu.isLocal || !cannotReach(registered, l.Addr()) }
-	if res.Status.Serving() && len(onPorts) > 0 && !slices.ContainsFunc(onPorts, isDirect) {
-		res.Output = fmt.Sprintf("the command listens on %s, so connections to the registered address "+
-			"need a proxy or address translation", onPorts[0])
+	var open []uint16
+	for _, s := range counted {
+		open = append(open, s.Addr.Port())
+	}
+	res := c.mu.rule.judge(open, time.Now())
+	for _, port := range c.mu.rule.awaited {
+		if listener, ok := c.misplacedLocked(port, counted); ok {
+			return refused("the command listens on %s, but the registered address %s refuses connections; "+
+				"make it listen on that address, or change --addr", listener.Addr, c.mu.host)
+		}
 	}
 	return res
 }
 
-// cannotReach reports whether untranslated connections to a local address miss a listener.
-func cannotReach(local, listener netip.Addr) bool {
-	local = local.Unmap()
-	return local.IsGlobalUnicast() && (listener.IsLoopback() || local.Is6() && listener.Is4())
-}
-
-// commandListeners returns the listeners of the command's processes, in any network namespace. If
-// some cannot be inspected, as after a change of user, each new listener may be theirs.
-func (c *portCheck) commandListeners(table []sockets.Socket, of []procinfo.Process, known bool) []sockets.Socket {
-	var found []sockets.Socket
-	for _, p := range of {
-		held, err := sockets.HeldBy(p.ID, slices.Concat(table, sockets.ForeignListeners(p.ID)))
-		found = append(found, held...)
-		known = known && (!errors.Is(err, fs.ErrPermission) || !p.Running())
+// misplacedLocked returns one of a port's listeners, if connections to the registered address reach
+// none of them and are refused.
+func (c *portCheck) misplacedLocked(port uint16, listeners []sockets.Socket) (_ sockets.Socket, ok bool) {
+	listeners = slices.DeleteFunc(slices.Clone(listeners), func(s sockets.Socket) bool { return s.Addr.Port() != port })
+	if len(listeners) == 0 || len(c.mu.network) == 0 || slices.Contains(listeners, c.mu.translated[port]) {
+		return sockets.Socket{}, false
 	}
-	if known {
-		return found
-	}
-
-	own, _ := sockets.HeldBy(sockets.Self, table) // for metrics and the API
-	for _, s := range table {
-		if !slices.Contains(c.earlier, s) && !slices.Contains(own, s) {
-			found = append(found, s)
+	for _, addr := range c.mu.network {
+		if slices.ContainsFunc(listeners, func(s sockets.Socket) bool { return reaches(addr, s.Addr.Addr()) }) {
+			return sockets.Socket{}, false
 		}
 	}
-	return found
-}
 
-// isSleep reports whether the command, which is the first of its processes, is sleep(1).
-func isSleep(processes []procinfo.Process) bool {
-	byID := func(a, b procinfo.Process) int { return cmp.Compare(a.ID, b.ID) }
-	return len(processes) > 0 && slices.MinFunc(processes, byID).Name == "sleep"
-}
-
-// offspring returns the descendants of a process, and the orphans in the groups that those lead.
-func offspring(all []procinfo.Process, root int) (found []procinfo.Process) {
-	isFound := map[int]bool{}
-	for before := -1; before < len(found); {
-		before = len(found)
-		for _, p := range all {
-			if !isFound[p.ID] && (p.Parent == root || isFound[p.Parent] || isFound[p.Group]) {
-				isFound[p.ID], found = true, append(found, p)
-			}
+	listener := listeners[0]
+	for _, addr := range c.mu.network {
+		if !refuses(netip.AddrPortFrom(addr, port), listener.Addr.Addr()) {
+			c.mu.translated[port] = listener
+			return sockets.Socket{}, false
 		}
 	}
-	return found
+	return listener, true
 }

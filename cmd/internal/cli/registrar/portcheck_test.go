@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/cmd/internal/support/procinfo"
 	"github.com/musterhq/muster/internal/process/sockets"
 )
 
@@ -25,7 +24,7 @@ func TestListenersDecideWhetherACommandGetsTraffic(t *testing.T) {
 			{999, []uint16{81, 9100}, false},
 			{1000, []uint16{80, 81, 9100}, true},
 		},
-		"no metrics": {{0, []uint16{80, 81}, true}},
+		"no metrics": {{0, []uint16{80, 81}, true}, {1, []uint16{80, 81, 9100}, true}, {2, []uint16{80, 81}, true}},
 		"nominal":    {{0, nil, false}, {59, nil, false}, {60, nil, true}, {61, []uint16{80}, true}, {62, nil, false}},
 		"translated": {{0, nil, false}, {1, []uint16{7}, true}, {500, []uint16{7}, true}, {501, nil, false}},
 		"temporary":  {{0, []uint16{7}, true}, {1, nil, false}, {60, nil, true}},
@@ -40,47 +39,39 @@ func TestListenersDecideWhetherACommandGetsTraffic(t *testing.T) {
 	}
 }
 
-func TestACommandsListenerCountsAtAnyAddress(t *testing.T) {
-	const hint = ", so connections to the registered address need a proxy or address translation"
+func TestWhichListenersAnAddressReaches(t *testing.T) {
 	for _, c := range []struct {
-		host, listener string
-		isLocal        bool
-		want           string
+		local, listener string
+		want            bool
 	}{
-		{"192.0.2.1", "127.0.0.1:80", true, "the command listens on 127.0.0.1:80" + hint},
-		{"192.0.2.1", "[::1]:80", true, "the command listens on [::1]:80" + hint},
-		{"2001:db8::1", "0.0.0.0:80", true, "the command listens on 0.0.0.0:80" + hint},
-		{"192.0.2.1", "[::]:80", true, "port 80 listens"},
-		{"192.0.2.1", "192.0.2.2:80", true, "port 80 listens"},
-		{"192.0.2.1", "127.0.0.1:80", false, "port 80 listens"},
-		{"127.0.0.2", "127.0.0.1:80", true, "port 80 listens"},
-		{"h1.example", "127.0.0.1:80", true, "port 80 listens"},
+		{"192.0.2.1", "127.0.0.1", false},
+		{"192.0.2.1", "::1", false},
+		{"192.0.2.1", "192.0.2.2", false},
+		{"2001:db8::1", "0.0.0.0", false},
+		{"192.0.2.1", "192.0.2.1", true},
+		{"192.0.2.1", "0.0.0.0", true},
+		{"192.0.2.1", "::", true},
+		{"2001:db8::1", "::", true},
 	} {
-		var check portCheck
-		table := []sockets.Socket{{Addr: netip.MustParseAddrPort(c.listener)}}
-		check.mu.rule = portRule{ports: []uint16{80}, awaited: []uint16{80}, listened: map[uint16]bool{}}
-		check.mu.host, check.mu.isLocal, check.mu.held = c.host, c.isLocal, table
-		if got := check.judgeLocked(table); !got.Status.Serving() || got.Output != c.want {
-			t.Errorf("%+v: got %+v", c, got)
-		}
-
-		check.mu.held = nil
-		if got := check.judgeLocked(nil); got.Status.Serving() || got.Output != "port 80 has closed" {
-			t.Errorf("%+v: got %+v after the listener closed", c, got)
+		if got := reaches(netip.MustParseAddr(c.local), netip.MustParseAddr(c.listener)); got != c.want {
+			t.Errorf("%+v: got %t", c, got)
 		}
 	}
 }
 
-func TestACommandThatOnlySleepsIsListedSooner(t *testing.T) {
-	wrapper := []procinfo.Process{{ID: 10, Name: "sleep"}, {ID: 9, Name: "sh"}}
-	if isSleep(wrapper) || !isSleep(wrapper[:1]) || isSleep(nil) {
-		t.Error("a script that pauses must not count as sleep, and sleep itself must")
-	}
+func TestACommandsListenerCountsIfTheAddressIsNoNetworkAddressOfItsHost(t *testing.T) {
+	for _, host := range []string{"192.0.2.1", "127.0.0.2", "localhost"} {
+		var check portCheck
+		table := []sockets.Socket{{Addr: netip.MustParseAddrPort("127.0.0.1:80")}}
+		check.mu.rule = portRule{ports: []uint16{80}, awaited: []uint16{80}, listened: map[uint16]bool{}}
+		check.mu.host, check.mu.network, check.mu.held = host, networkAddrs(t.Context(), host), table
+		if got := check.judgeLocked(table); !got.Status.Serving() || got.Output != "port 80 listens" {
+			t.Errorf("%s: got %+v", host, got)
+		}
 
-	rule := portRule{ports: []uint16{80}, awaited: []uint16{80}, listened: map[uint16]bool{}, sleeps: true}
-	for _, second := range []int64{0, 19, 20} {
-		if got := rule.judge(nil, time.Unix(second, 0)); got.Status.Serving() != (second == 20) {
-			t.Errorf("at %d s: got %+v", second, got)
+		check.mu.held = nil
+		if got := check.judgeLocked(nil); got.Status.Serving() || got.Output != "port 80 has closed" {
+			t.Errorf("%s: got %+v after the listener closed", host, got)
 		}
 	}
 }

@@ -1,0 +1,48 @@
+package services
+
+import (
+	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/cluster"
+	"github.com/musterhq/muster/internal/testutil/prereq"
+	"github.com/musterhq/muster/internal/testutil/slot"
+)
+
+func TestASidecarListsOnlyAnAddressThatAcceptsConnections(t *testing.T) {
+	slot.Parallel(t)
+	prereq.Programs(t, "python3", "dig")
+	cluster.WithNetwork(t, "", func(p *cluster.Production) {
+		h := p.AddHost("h1", "10.0.0.31")
+		h.Run("muster server --data-dir member > /dev/null 2>&1 &")
+		h.Await("muster ctl put up yes")
+		serve := func(port, addr string) string { return "python3 -m http.server " + port + " --bind " + addr }
+		start := func(name, port, addr string) {
+			h.Run("muster registrar run --data-dir " + name + " --name " + name + " --addr " + h.Addr +
+				" --port " + port + " -- " + serve(port, addr) + " > /dev/null 2>&1 &")
+		}
+		isListed := func(name string) string {
+			return "dig @127.0.0.1 -p 8600 +short " + name + ".svc.muster.internal | grep -x " + h.Addr
+		}
+		awaitRefusal := func(name, listener string) {
+			h.Await("muster ctl service show " + name + " | grep 'listens on " + listener + ", but'")
+			h.Await("! " + isListed(name))
+		}
+
+		h.Run("ip addr add 10.9.0.1/32 dev lo")
+		start("loopback", "8001", "127.0.0.1")
+		start("other", "8002", "10.9.0.1")
+		start("wildcard", "8003", "0.0.0.0")
+		awaitRefusal("loopback", "127.0.0.1:8001")
+		awaitRefusal("other", "10.9.0.1:8002")
+		h.Await(isListed("wildcard"))
+
+		// Another program on the registered address stands for a proxy.
+		h.Run(serve("8001", h.Addr) + " > /dev/null 2>&1 & echo $! > proxy")
+		h.Await(isListed("loopback"))
+		h.Run("kill $(cat proxy)")
+		awaitRefusal("loopback", "127.0.0.1:8001")
+
+		h.Run("echo 1 > /proc/sys/net/ipv4/conf/all/route_localnet")
+		h.Await(isListed("loopback"))
+	})
+}

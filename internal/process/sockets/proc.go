@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"net/netip"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -34,24 +35,46 @@ func inodes(pid int) (map[uint32]bool, error) {
 
 // ForeignListeners returns the listening sockets of a process's network namespace. It returns none
 // if that is the caller's namespace, or if the process may not be inspected.
-func ForeignListeners(pid int) (found []Socket) {
+func ForeignListeners(pid int) []Socket { return readForeign(pid, listening, 0) }
+
+// ForeignConnections is to [Connections] what [ForeignListeners] is to [Listeners].
+func ForeignConnections(pid int, port uint16) []Socket { return readForeign(pid, connected, port) }
+
+func readForeign(pid int, states uint32, port uint16) []Socket {
 	own, _ := os.Readlink("/proc/self/ns/net")
 	if other, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/net", pid)); err != nil || other == own {
 		return nil
 	}
 
-	for _, name := range []string{"tcp", "tcp6"} {
-		table, _ := os.ReadFile(fmt.Sprintf("/proc/%d/net/%s", pid, name)) // IPv6 may be disabled
-		found = append(found, parseListeners(string(table))...)
-	}
+	found, _ := readProc(strconv.Itoa(pid), states, port) // the process may have exited
 	return found
 }
 
-// parseListeners returns the listeners in a table with the format of /proc/net/tcp or tcp6.
-func parseListeners(table string) (found []Socket) {
+// readProc is like dump, but reads the table of a process in /proc. Unlike /proc/net, that stays
+// visible under systemd's ProcSubset=pid.
+func readProc(process string, states uint32, port uint16) ([]Socket, error) {
+	v4, err := os.ReadFile("/proc/" + process + "/net/tcp")
+	if err != nil {
+		return nil, err
+	}
+	v6, err := os.ReadFile("/proc/" + process + "/net/tcp6")
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // IPv6 may be disabled
+		return nil, err
+	}
+
+	found := parseTable(string(v4)+string(v6), states)
+	return slices.DeleteFunc(found, func(s Socket) bool { return port != 0 && s.Addr.Port() != port }), nil
+}
+
+// parseTable returns the sockets whose states are in a bit set, from a table with the format of
+// /proc/net/tcp or tcp6.
+func parseTable(table string, states uint32) (found []Socket) {
 	for line := range strings.Lines(table) {
 		fields := strings.Fields(line)
-		if len(fields) < 10 || fields[3] != fmt.Sprintf("%02X", listen) {
+		if len(fields) < 10 {
+			continue
+		}
+		if state, err := strconv.ParseUint(fields[3], 16, 8); err != nil || states&(1<<state) == 0 {
 			continue
 		}
 

@@ -1,5 +1,6 @@
 // Package sockets reads the kernel's table of TCP sockets, which needs no privileges and makes no
-// connection. Only Linux has that table.
+// connection. Only Linux has that table. It is read through netlink, or from /proc where a sandbox
+// or the kernel does not offer that.
 package sockets
 
 import (
@@ -15,20 +16,27 @@ type Socket struct {
 	Inode uint32
 }
 
-// States of a socket, as numbered by the kernel.
+// These are sets of states, with the kernel's number of each state as its bit.
 const (
-	established = 1
-	closeWait   = 8
-	listen      = 10
+	connected = 1<<1 | 1<<8 // ESTABLISHED and CLOSE_WAIT
+	listening = 1 << 10
 )
 
-// Listeners returns the listening sockets of this network namespace. Its cost does not depend on
-// the number of connections.
-func Listeners() ([]Socket, error) { return dump(1<<listen, 0) }
+// Listeners returns the listening sockets of this network namespace. With netlink, its cost does
+// not depend on the number of connections.
+func Listeners() ([]Socket, error) { return list(listening, 0) }
 
 // Connections returns the connections of this network namespace that have the given local port,
 // and that the local side has not closed.
-func Connections(port uint16) ([]Socket, error) { return dump(1<<established|1<<closeWait, port) }
+func Connections(port uint16) ([]Socket, error) { return list(connected, port) }
+
+// list is like dump, but falls back to /proc.
+func list(states uint32, port uint16) ([]Socket, error) {
+	if found, err := dump(states, port); err == nil {
+		return found, nil
+	}
+	return readProc("self", states, port)
+}
 
 // Self stands for the calling process, whose ID differs in the /proc of an outer PID namespace.
 const Self = 0

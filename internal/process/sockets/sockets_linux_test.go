@@ -2,6 +2,7 @@ package sockets
 
 import (
 	"net"
+	"net/netip"
 	"os"
 	"slices"
 	"testing"
@@ -27,8 +28,8 @@ func TestListenersAreFoundWithTheirProcess(t *testing.T) {
 	}
 	slices.Sort(want)
 
-	proc := string(must.Get(os.ReadFile("/proc/net/tcp"))) + string(must.Get(os.ReadFile("/proc/net/tcp6")))
-	for source, all := range map[string][]Socket{"sock_diag": must.Get(Listeners()), "/proc": parseListeners(proc)} {
+	proc := must.Get(readProc("self", listening, 0))
+	for source, all := range map[string][]Socket{"sock_diag": must.Get(Listeners()), "/proc": proc} {
 		var got []string
 		for _, s := range must.Get(HeldBy(os.Getpid(), all)) {
 			got = append(got, s.Addr.String())
@@ -45,10 +46,14 @@ func TestAConnectionCountsUntilTheServerClosesIt(t *testing.T) {
 		l := listenOn(t, addr)
 		local := l.Addr().(*net.TCPAddr).AddrPort()
 		expect := func(when string, want int) {
-			got := must.Get(Connections(local.Port()))
-			got = slices.DeleteFunc(got, func(s Socket) bool { return s.Addr != local })
-			if len(got) != want {
-				t.Errorf("%s, %s: got %v, want %d connections", addr, when, got, want)
+			for source, got := range map[string][]Socket{
+				"sock_diag": must.Get(Connections(local.Port())),
+				"/proc":     must.Get(readProc("self", connected, local.Port())),
+			} {
+				got = slices.DeleteFunc(got, func(s Socket) bool { return s.Addr != local })
+				if len(got) != want {
+					t.Errorf("%s, %s, %s: got %v, want %d connections", source, addr, when, got, want)
+				}
 			}
 		}
 
@@ -60,5 +65,23 @@ func TestAConnectionCountsUntilTheServerClosesIt(t *testing.T) {
 		expect("closed by the client", 1)
 		_ = server.Close()
 		expect("closed by both", 0)
+	}
+}
+
+func TestATableWithoutNetlinkFindsTheSameListeners(t *testing.T) {
+	kernel, proc := must.Get(Open()), &Table{fd: -1}
+	defer kernel.Close()
+
+	var ports []uint16
+	for _, addr := range []string{"127.0.0.1:0", "[::1]:0", ":0"} {
+		ports = append(ports, listenOn(t, addr).Addr().(*net.TCPAddr).AddrPort().Port())
+	}
+	for _, port := range ports {
+		for _, ip := range []string{"127.0.0.1", "127.0.0.99", "::1"} {
+			addr := netip.AddrPortFrom(netip.MustParseAddr(ip), port)
+			if got, want := must.Get(proc.HasListener(addr)), must.Get(kernel.HasListener(addr)); got != want {
+				t.Errorf("%v: got %t, want %t", addr, got, want)
+			}
+		}
 	}
 }

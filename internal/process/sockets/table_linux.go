@@ -3,14 +3,26 @@ package sockets
 import (
 	"encoding/binary"
 	"net/netip"
+	"slices"
 	"syscall"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
 
 // A Table queries the kernel's TCP sockets through sock_diag(7). It is not safe for concurrent use.
-type Table struct{ fd int }
+type Table struct {
+	fd int // -1 without netlink
+
+	// Without netlink, these are the listeners in /proc, and when they were read.
+	listeners []Socket
+	read      time.Time
+}
+
+// procReuse is how long a Table reuses what it has read from /proc, so that a round of lookups reads
+// the whole table only once.
+const procReuse = 100 * time.Millisecond
 
 // A diagRequest is a netlink header followed by the kernel's struct inet_diag_req_v2.
 type diagRequest struct {
@@ -53,12 +65,51 @@ type diagReply struct {
 
 // Open opens the table of this network namespace.
 func Open() (*Table, error) {
+	if t, err := openNetlink(); err == nil {
+		return t, nil
+	}
+
+	t := &Table{fd: -1}
+	if err := t.refresh(); err != nil {
+		return nil, err
+	}
+	return t, nil
+}
+
+func openNetlink() (*Table, error) {
 	const kind = unix.SOCK_DGRAM | unix.SOCK_CLOEXEC | unix.SOCK_NONBLOCK
 	fd, err := unix.Socket(unix.AF_NETLINK, kind, unix.NETLINK_SOCK_DIAG)
 	if err != nil {
 		return nil, err
 	}
-	return &Table{fd}, nil
+	return &Table{fd: fd}, nil
+}
+
+// refresh reads the listeners from /proc, unless it has just done so.
+func (t *Table) refresh() error {
+	if time.Since(t.read) < procReuse {
+		return nil
+	}
+
+	listeners, err := readProc("self", listening, 0)
+	if err == nil {
+		t.listeners, t.read = listeners, time.Now()
+	}
+	return err
+}
+
+// hasListenerInProc is HasListener without netlink. It takes each IPv6 wildcard for dual-stack,
+// because /proc does not show that.
+func (t *Table) hasListenerInProc(addr netip.AddrPort) (bool, error) {
+	if err := t.refresh(); err != nil {
+		return false, err
+	}
+
+	want := addr.Addr().WithZone("").Unmap()
+	return slices.ContainsFunc(t.listeners, func(s Socket) bool {
+		ip := s.Addr.Addr()
+		return s.Addr.Port() == addr.Port() && (ip == want || (ip.IsUnspecified() && (ip.Is6() || want.Is4())))
+	}), nil
 }
 
 // HasListener reports whether some socket would accept a connection to addr.
@@ -67,6 +118,10 @@ func Open() (*Table, error) {
 // That covers wildcard, dual-stack and SO_REUSEPORT listeners, and unlike a dump, its cost does not
 // grow with the host's socket tables.
 func (t *Table) HasListener(addr netip.AddrPort) (bool, error) {
+	if t.fd < 0 {
+		return t.hasListenerInProc(addr)
+	}
+
 	const noCookie = ^uint32(0)
 	req := newRequest(unix.AF_INET6, addr.Port())
 	req.cookie = [2]uint32{noCookie, noCookie}
@@ -92,11 +147,15 @@ func (t *Table) HasListener(addr netip.AddrPort) (bool, error) {
 }
 
 // Close releases the table.
-func (t *Table) Close() { _ = unix.Close(t.fd) }
+func (t *Table) Close() {
+	if t.fd >= 0 {
+		_ = unix.Close(t.fd)
+	}
+}
 
 // dump returns the sockets whose states are in a bit set. Unless port is 0, it is their local port.
 func dump(states uint32, port uint16) ([]Socket, error) {
-	t, err := Open()
+	t, err := openNetlink()
 	if err != nil {
 		return nil, err
 	}

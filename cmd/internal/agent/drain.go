@@ -152,10 +152,20 @@ func (d *hostDrain) serve(ctx context.Context, q drainRequest) (string, error) {
 	}
 
 	var others error
-	var waiting sync.WaitGroup
+	var expiry time.Duration
+	var waiting, reading sync.WaitGroup
+	read, stopReading := context.WithCancel(ctx)
+	defer reading.Wait()
+	defer stopReading()
+	reading.Go(func() { expiry = d.readDNSExpiry(read) })
 	waiting.Go(func() { others = d.awaitOthers(ctx) })
 	own := r.Drain(ctx)
 	waiting.Wait()
+	if own == nil && (others == nil || errors.Is(others, errSharedName)) {
+		reading.Wait()
+		d.sleepWhileDraining(ctx, expiry-*r.Config().Drain.Delay)
+	}
+
 	switch {
 	case ctx.Err() != nil:
 		return "draining", nil
@@ -169,6 +179,37 @@ func (d *hostDrain) serve(ctx context.Context, q drainRequest) (string, error) {
 		return "", incompleteDrain("the host's other programs", others)
 	}
 	return "drained", nil
+}
+
+// readDNSExpiry returns [registrar.Registrar.DNSExpiry] for the node's instances, as far as the
+// agent can read them.
+func (d *hostDrain) readDNSExpiry(ctx context.Context) time.Duration {
+	r := d.agent.registrar
+	scan, cancel := context.WithTimeout(ctx, 2*drainPatience)
+	defer cancel()
+	records, unlisted := scanNode(scan, d.agent.client, d.node, r.Status().Lease)
+	if errors.Is(unlisted, sdk.ErrPermissionDenied) {
+		unlisted = nil
+	}
+	var others []registry.Ref
+	for _, record := range records {
+		others = append(others, record.Instance.Ref())
+	}
+
+	expiry, unread := r.DNSExpiry(ctx, others...)
+	if err := errors.Join(unlisted, unread); err != nil && ctx.Err() == nil {
+		d.agent.log.Warn("cannot read the DNS TTLs of all services, so the drain may end too early", "error", err)
+	}
+	return expiry
+}
+
+// sleepWhileDraining waits for the duration, unless ctx ends or the drain is cancelled.
+func (d *hostDrain) sleepWhileDraining(ctx context.Context, duration time.Duration) {
+	for end := time.Now().Add(duration); time.Now().Before(end) && d.agent.registrar.Status().Draining; {
+		if !retry.Sleep(ctx, min(time.Until(end), time.Second)) {
+			return
+		}
+	}
 }
 
 func incompleteDrain(subject string, err error) error {

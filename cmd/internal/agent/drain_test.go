@@ -158,3 +158,27 @@ func TestADrainSparesASuccessorWithTheSameNodeName(t *testing.T) {
 	f.wantOutput("only this agent's services", "drain", "--wait")
 	f.wantDrainer("after the first agent's drain", "")
 }
+
+func TestADrainWaitsForTheDNSTTLsOfItsNode(t *testing.T) {
+	f := newFixture(t)
+	f.start(withService + withPrograms)
+	f.awaitReady()
+	f.announce(f.root, "api", "h1")
+	f.announce(f.root, "remote", "h2")
+	setTTL := func(service string, seconds uint32) {
+		policy := registry.Service{NS: "default", Name: service, DNSTTL: seconds}
+		f.ok(registry.New(registry.Config{Store: f.root}).PutService(f.ctx, policy))
+	}
+	setTTL("remote", 86400)
+
+	for _, service := range []string{"web", "api"} { // the agent's own, and a program's
+		setTTL(service, 1)
+		began := time.Now()
+		f.wantOutput("drained", "drain", "--wait")
+		if took := time.Since(began); took < 2*time.Second {
+			t.Errorf("%s: the drain took %v, want its TTL and a second", service, took)
+		}
+		f.wantOutput("drain cancelled", "drain", "--cancel")
+		setTTL(service, 0)
+	}
+}

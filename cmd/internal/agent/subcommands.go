@@ -114,7 +114,9 @@ To keep a host out of traffic across reboots, use 'muster agent maintenance on'.
 		RunE:    func(cmd *cobra.Command, _ []string) error { return r.print(cmd, "drain", q) },
 	}
 	r.addFlags(cmd, 15*time.Minute)
-	cmd.Flags().BoolVar(&q.Wait, "wait", false, "wait until the cluster has marked the services as draining, and then for drain.delay (default 10s)")
+	cmd.Flags().BoolVar(&q.Wait, "wait", false,
+		"wait until the cluster has marked the services as draining, and then for drain.delay (default 10s), "+
+			"or for a longer DNS TTL that one of them has set")
 	cmd.Flags().BoolVar(&q.Cancel, "cancel", false, "put the services back into traffic")
 	cmd.MarkFlagsMutuallyExclusive("wait", "cancel")
 	return cmd

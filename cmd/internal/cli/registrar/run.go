@@ -44,10 +44,14 @@ The exit code is that of the command. Without a command, the service stays regis
 If the command fails and was the service's last instance, 'muster ctl doctor' reports the service as vanished.
 
 SIGTERM and SIGINT drain the instance. After --drain-delay the command gets the signal, and the rest of its process
-group follows in a way that lets running requests finish. nginx and php-fpm get SIGQUIT instead, which then also starts
-the drain, and PostgreSQL gets SIGINT. A second signal skips the delay, and a third kills the command. A delay under 6s
-lowers the service's DNS TTL, so that cached answers expire before the command stops. SIGHUP goes to the command alone.
+group follows in a way that lets running requests finish. A known server gets its own stop signal instead, which then
+also starts the drain: SIGQUIT for nginx and php-fpm, SIGWINCH for Apache, SIGUSR1 for HAProxy, and SIGINT for
+PostgreSQL. A second signal skips the delay, and a third kills the command. SIGHUP goes to the command alone.
 If the command handles SIGUSR1 or SIGUSR2, that signal spares the children that do not.
+
+A delay under 6s lowers the default DNS TTL, so that cached answers expire before the command stops. If the service
+has set a TTL, the default delay grows to match it, up to 30s. As PID 1 or under a container's init, the registrar
+only warns about such a TTL, because 'docker stop' kills after 10s.
 
 The registrar can run as PID 1 of a container. A systemd unit needs KillMode=mixed and SuccessExitStatus=143.
 The command reports readiness, feeds the watchdog and gets the unit's sockets. With Type=notify or WatchdogSec,
@@ -97,6 +101,7 @@ A lone unnamed port is named http if a plain HTTP check requests it.`,
 			if err != nil {
 				return config.Usage(err)
 			}
+			stop.followsTTL = !cmd.Flags().Changed("drain-delay")
 			var ports *portCheck
 			if len(args) > 0 { // without a command, the registrar does not decide when the service stops
 				cfg.Services[0].DNSTTLHint = registry.DNSTTLHint(f.delay)
@@ -145,13 +150,15 @@ A lone unnamed port is named http if a plain HTTP check requests it.`,
 	fs.IntVar(&f.fall, "fall", 0, "consecutive failed checks needed to mark the service unhealthy (default 3; unless this flag is set above 1, refused connections take the service out of traffic within seconds)")
 	fs.DurationVar(&f.ttl, "ttl", 0,
 		"how long the service stays registered if this process crashes; it becomes suspect sooner (default 30s)")
-	fs.DurationVar(&f.delay, "drain-delay", runDrainDelay, "time between draining the service and stopping the command")
+	fs.DurationVar(&f.delay, "drain-delay", runDrainDelay,
+		"time between draining the service and stopping the command; "+
+			"unless this flag is given, a DNS TTL that the service has set extends it")
 	fs.DurationVar(&f.timeout, "stop-timeout", 0,
 		"time to wait for the command and its process group to stop; the group is then killed "+
 			"if the command still runs or this process is PID 1 (default 30s)")
 	fs.StringVar(&f.stopSignal, "stop-signal", "",
 		"signal that stops the command gracefully, and that also starts the drain: "+stopSignalNames+
-			" (default QUIT for nginx and php-fpm, INT for PostgreSQL, else the signal received)")
+			" (default a known server's own signal, else the signal received)")
 	fs.StringVar(&f.killMode, "kill-mode", killAuto,
 		"when the command's process group gets the stop signal: as the ports show a need (auto), "+
 			"with the command (group), or once the command has exited (mixed)")

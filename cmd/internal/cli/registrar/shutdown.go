@@ -8,17 +8,14 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/musterhq/muster/cmd/internal/support/proctree"
 	"github.com/musterhq/muster/internal/process/systemd"
 	"github.com/musterhq/muster/internal/protocol/removal"
 	lib "github.com/musterhq/muster/registrar"
 )
 
-const (
-	// hurryTimeout bounds deregistration after a second signal.
-	hurryTimeout = time.Second
-	// groupPoll is how often a shutdown checks whether the command's process group has stopped.
-	groupPoll = 20 * time.Millisecond
-)
+// hurryTimeout bounds deregistration after a second signal.
+const hurryTimeout = time.Second
 
 // A shutdown drains the services, stops the command and deregisters.
 type shutdown struct {
@@ -32,7 +29,18 @@ type shutdown struct {
 
 // isRequest reports whether s requests a stop.
 func (l *shutdown) isRequest(s os.Signal) bool {
-	return l.policy.isRequest(s) || (s == syscall.SIGQUIT && l.policy.stopsOnQuit(l.cmd))
+	return !isResize(s) && (l.policy.isRequest(s) || l.policy.stopsOn(s, l.cmd))
+}
+
+// isResize reports whether s may come from a terminal, which signals only its foreground group.
+func isResize(s os.Signal) bool { return s == syscall.SIGWINCH && proctree.InForeground() }
+
+// forward passes a signal that is no request on to the command, unless it is a resize that the
+// command would take for one.
+func (l *shutdown) forward(s syscall.Signal) {
+	if !isResize(s) || !l.policy.stopsOn(s, l.cmd) {
+		l.cmd.signal(s)
+	}
 }
 
 // signalLag is how long after the command's exit a stop signal still explains that exit.
@@ -88,7 +96,7 @@ func (l *shutdown) run(ctx context.Context, sig syscall.Signal) error {
 						os.Exit(1)
 					}
 				case isSignal && l.cmd != nil && again != syscall.SIGCHLD:
-					l.cmd.signal(again)
+					l.forward(again)
 				}
 			case <-exited(l.cmd):
 				hurry() // the command has exited, so skip the drain delay
@@ -98,7 +106,7 @@ func (l *shutdown) run(ctx context.Context, sig syscall.Signal) error {
 			}
 		}
 	})
-	if err := l.reg.Drain(dctx); err != nil && dctx.Err() == nil {
+	if err := l.drain(dctx); err != nil && dctx.Err() == nil {
 		l.logger.Warn("cannot drain the services; continuing the shutdown", "error", err)
 	}
 	if l.cmd != nil {
@@ -158,8 +166,10 @@ func (l *shutdown) stopOthers() {
 	l.await(s, time.Now().Add(l.timeout))
 }
 
-// await waits until the signalled processes have exited, the deadline, or a request to stop.
+// await continues the stop until the signalled processes have exited, the deadline, or a request to
+// stop.
 func (l *shutdown) await(s *stopper, deadline time.Time) {
+	defer s.signalRest()
 	if names := s.remaining(); len(names) > 0 {
 		l.logger.Info("waiting for the command's other processes to stop", "processes", names)
 	}
@@ -175,7 +185,8 @@ func (l *shutdown) await(s *stopper, deadline time.Time) {
 				"or raise --stop-timeout if they were finishing requests",
 				"processes", s.remaining(), "timeout", l.timeout)
 			return
-		case <-time.After(groupPoll):
+		case <-time.After(stopPoll):
+			s.advance()
 		}
 	}
 }

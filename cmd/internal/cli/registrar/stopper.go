@@ -10,13 +10,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/musterhq/muster/cmd/internal/support/procinfo"
+	"github.com/musterhq/muster/internal/base/chanutil"
 )
 
 const (
 	// headStart is how long the command has to close its ports before other processes are signalled.
 	headStart = time.Second
-	// trafficPoll is how often a stop checks whether the connections have ended.
-	trafficPoll = 100 * time.Millisecond
+	// stopPoll is how often a stop checks the processes and their connections.
+	stopPoll = 100 * time.Millisecond
 )
 
 // A stopper signals the processes of a command, and none of them twice.
@@ -28,84 +29,115 @@ type stopper struct {
 	policy   stopPolicy
 	received syscall.Signal
 
+	ports traffic
+	half  time.Time // when half of the timeout has passed
+	// headStartEnd follows the last signal of step 1, and triedHandlers is set once step 2 has run.
+	headStartEnd  time.Time
+	triedHandlers bool
+
 	pending   []procinfo.Process // may still need the signal
 	signalled []procinfo.Process // have got a signal that can stop them
+	others    []procinfo.Process // othersOfPID1 at the command's exit, until they are signalled
 	// Without /proc, PID 1 knows only what it has signalled as a whole.
 	signalledGroup, signalledAll bool
 }
 
-// stop signals the command and its group, and reports whether the command has exited in time.
+// stop signals the command and its group, and reports whether the command has exited in time. If it
+// has, the caller continues to call advance, and finally calls signalRest.
 func (s *stopper) stop(timeout time.Duration) bool {
-	half, end := time.After(timeout/2), time.After(timeout)
+	s.half = time.Now().Add(timeout / 2)
+	end := time.After(timeout)
 	members, known := group(s.cmd.pid).membersAndServers()
-	var finish func()
+	afterExit := func() {}
 	switch {
 	case s.policy.mode == killMixed:
 		s.signalCommand()
-		finish = s.signalGroup
+		afterExit = s.signalGroup
 	case s.policy.mode == killGroup || !known:
 		s.cmd.whileRunning(s.signalGroup)
-		finish = func() {}
 	default:
-		s.signalInStages(members, half)
-		finish = func() { s.signalPending(everyProcess) }
+		s.ports = observe(s.policy.ports, members)
+		s.pending = slices.DeleteFunc(members, func(p procinfo.Process) bool { return p.ID == s.cmd.pid })
+		if !s.signalCommand() { // it starts nothing to clean up, but may have just started its program
+			afterExit = func() { s.adopt(everyProcess) }
+		}
+		s.headStartEnd = time.Now().Add(headStart)
 	}
 
-	select {
-	case <-s.cmd.done:
-		// List them first, so that what the group starts in order to clean up is left alone.
-		others := othersOfPID1()
-		finish()
-		s.terminate(others)
-		return true
-	case <-end:
-		return false
+	for {
+		select {
+		case <-s.cmd.done:
+			// List them first, so that what the group starts in order to clean up is left alone.
+			s.others = othersOfPID1()
+			afterExit()
+			s.advance()
+			return true
+		case <-end:
+			return false
+		case <-time.After(stopPoll):
+			s.advance()
+		}
 	}
 }
 
-// signalInStages signals the command, and then other members as far as the ports show a need. It
-// returns when the command has exited, or when half has fired and all have been signalled.
-func (s *stopper) signalInStages(members []procinfo.Process, half <-chan time.Time) {
-	ports := observe(s.policy.ports, members)
-	s.pending = slices.DeleteFunc(slices.Clone(members), func(p procinfo.Process) bool { return p.ID == s.cmd.pid })
-	survives := s.signalCommand()
-
-	for wait := headStart; ; wait = trafficPoll {
-		select {
-		case <-s.cmd.done:
-			if !survives { // it has started nothing to clean up, but may have just started its program
-				s.adopt(everyProcess)
-			}
-			return
-		case <-half:
-			s.signalPending(everyProcess)
-			return
-		case <-time.After(wait):
-		}
-
-		// A process that has closed its listener is stopping, and may give up on a further signal.
-		members, _ = group(s.cmd.pid).membersAndServers()
-		if wait == headStart && ports.listens(members...) {
-			s.signalHandlers(ports, members)
-		}
-		if len(s.pending) > 0 && !ports.isConnected(members) {
-			s.signalPending(func(p procinfo.Process) bool { return !ports.hasClosed(p) })
-		}
+// advance sends the signals that are due. The steps are listed in stoppolicy.go.
+func (s *stopper) advance() {
+	s.pending = slices.DeleteFunc(s.pending, func(p procinfo.Process) bool { return !p.Running() })
+	if len(s.pending) > 0 && time.Now().Before(s.half) {
+		s.signalAsNeeded()
 	}
+	if len(s.pending) == 0 || !time.Now().Before(s.half) {
+		s.signalRest()
+	}
+}
+
+// signalAsNeeded signals the orphans, and other pending processes as far as the ports show a need.
+func (s *stopper) signalAsNeeded() {
+	hasExited := chanutil.IsClosed(s.cmd.done)
+	members, _ := group(s.cmd.pid).membersAndServers()
+	isOrphan := func(p procinfo.Process) bool {
+		now, ok := procinfo.Read(p.ID)
+		return ok && !slices.ContainsFunc(members, func(m procinfo.Process) bool { return m.ID == now.Parent })
+	}
+	if hasExited && slices.ContainsFunc(s.pending, isOrphan) {
+		s.signalPending(isOrphan)
+		s.headStartEnd, s.triedHandlers = time.Now().Add(headStart), false
+	}
+	if time.Now().Before(s.headStartEnd) {
+		return
+	}
+
+	// A process that has closed its listener is stopping, and may give up on a further signal.
+	if !s.triedHandlers && s.ports.listens(members...) {
+		s.signalHandlers(members)
+	}
+	s.triedHandlers = true
+	if len(s.pending) > 0 && !s.ports.mayBeConnected(members) {
+		s.signalPending(func(p procinfo.Process) bool { return !s.ports.hasClosed(p) })
+	}
+}
+
+// signalRest signals all processes that still need it.
+func (s *stopper) signalRest() {
+	if len(s.pending) > 0 {
+		s.signalPending(everyProcess)
+	}
+	s.terminate(s.others)
+	s.others = nil
 }
 
 // signalHandlers signals the pending processes that handle the signal, except for the workers of a
 // server that has begun to stop or gets the signal now. Node, for one, catches it only to die.
-func (s *stopper) signalHandlers(ports traffic, members []procinfo.Process) {
+func (s *stopper) signalHandlers(members []procinfo.Process) {
 	handles := func(p procinfo.Process) bool { return p.Handles(s.signalFor(p)) }
 	stopping := slices.DeleteFunc(slices.Clone(members), func(p procinfo.Process) bool {
-		return !ports.hasClosed(p) && (p.ID == s.cmd.pid || !ports.listened(p) || !handles(p))
+		return !s.ports.hasClosed(p) && (!slices.ContainsFunc(s.pending, p.Is) || !s.ports.listened(p) || !handles(p))
 	})
 	isStopping := func(p procinfo.Process) bool { return slices.ContainsFunc(stopping, p.Is) }
 
 	s.signalPending(func(p procinfo.Process) bool {
-		isWorker := hasAncestor(p, members, isStopping) && !ports.listens(p)
-		return !isWorker && handles(p) && !ports.hasClosed(p)
+		isWorker := hasAncestor(p, members, isStopping) && !s.ports.listens(p)
+		return !isWorker && handles(p) && !s.ports.hasClosed(p)
 	})
 }
 
@@ -237,7 +269,7 @@ func (s *stopper) remaining() (names []string) {
 	}
 
 	s.signalled = slices.DeleteFunc(s.signalled, func(p procinfo.Process) bool { return !p.Running() })
-	for _, p := range s.signalled {
+	for _, p := range slices.Concat(s.signalled, s.pending) {
 		names = append(names, fmt.Sprintf("%s[%d]", p.Name, p.ID))
 	}
 	return names

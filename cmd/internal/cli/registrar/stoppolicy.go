@@ -16,12 +16,12 @@ import (
 
 // To let running requests finish, the default kill mode signals each process once, in this order:
 //
-//  1. The command.
-//  2. If a registered port still listens after a second, the processes of the command's group that
-//     handle the signal, except for the workers of a server that is stopping.
-//  3. The rest of the group, once the command has exited, or the ports have no connection after
-//     that second, or half of --stop-timeout has passed. A shell that dies of the signal leads
-//     straight to this step.
+//  1. The command. Once that has exited, each process of its group that has no parent there, so
+//     that a program is treated alike with and without a wrapper that dies of the signal.
+//  2. If a registered port still listens a second later, the processes of the group that handle the
+//     signal, except for the workers of a server that is stopping.
+//  3. The rest of the group, once the ports have no connection after that second, or half of
+//     --stop-timeout has passed.
 //  4. If the sidecar is PID 1, every other process, with SIGTERM, once the command has exited.
 //
 // Until step 4, processes that a signal handler starts in order to clean up are spared. If the
@@ -38,11 +38,13 @@ const (
 	killMixed = "mixed" // the group gets it only after the command has exited
 )
 
-// A stopPolicy says how the wrapped command is stopped.
+// A stopPolicy says when and how the wrapped command is stopped.
 type stopPolicy struct {
 	signal syscall.Signal // if not 0, it replaces the received signal
 	mode   string
 	ports  []uint16 // the registered TCP ports
+	// followsTTL extends the drain delay to a DNS TTL that the service has set.
+	followsTTL bool
 }
 
 // parseStopPolicy parses the values of --stop-signal and --kill-mode for a service with the ports.
@@ -70,20 +72,20 @@ func parseStopPolicy(signal, killMode string, ports map[string]lib.Port) (stopPo
 
 // signalFor returns the signal that stops a process, after the sidecar has received the given one.
 func (p stopPolicy) signalFor(process procinfo.Process, received syscall.Signal) syscall.Signal {
-	if received == syscall.SIGQUIT { // it is meant for a known server, and would make a shell dump core
+	if received != syscall.SIGINT { // a known server's own signal means something else to others
 		received = syscall.SIGTERM
 	}
 	return cmp.Or(p.signal, ownSignal(process), received)
 }
 
-// stopsOnQuit reports whether SIGQUIT is the stop signal of a server that the command runs now.
-func (p stopPolicy) stopsOnQuit(cmd *child) bool {
+// stopsOn reports whether s is the stop signal of cmd, or of a known server that it runs now.
+func (p stopPolicy) stopsOn(s os.Signal, cmd *child) bool {
 	if cmd == nil || p.signal != 0 {
-		return false
+		return s == p.signal
 	}
 	all, _ := procinfo.List()
 	return slices.ContainsFunc(servers(cmd.pid, all), func(server procinfo.Process) bool {
-		return ownSignal(server) == syscall.SIGQUIT
+		return ownSignal(server) == s
 	})
 }
 

@@ -20,7 +20,7 @@ type Terminal struct {
 
 // SaveTerminal records the terminal's state.
 func SaveTerminal() Terminal {
-	t := Terminal{held: inForeground()}
+	t := Terminal{held: InForeground()}
 	withTerminal(func(fd int) { t.settings, _ = unix.IoctlGetTermios(fd, getTermios) })
 	return t
 }
@@ -39,7 +39,7 @@ func (t Terminal) Restore(group int, e Exit) {
 	}
 
 	// A background process would be suspended for the change.
-	if e.Signal != 0 && t.settings != nil && t.settings.Lflag&unix.ECHO != 0 && inForeground() {
+	if e.Signal != 0 && t.settings != nil && t.settings.Lflag&unix.ECHO != 0 && InForeground() {
 		withTerminal(func(fd int) { _ = unix.IoctlSetTermios(fd, setTermios, t.settings) })
 	}
 }
@@ -58,10 +58,10 @@ func FollowSuspension(group int, s syscall.Signal) {
 	switch holder := foregroundGroup(); {
 	case holder < 0:
 	case s == syscall.SIGTTIN || s == syscall.SIGTTOU: // the command needs the terminal
-		if !inForeground() {
+		if !InForeground() {
 			suspend(true)
 		}
-		if inForeground() {
+		if InForeground() {
 			resume(group)
 		}
 	case holder != group:
@@ -76,7 +76,7 @@ func FollowSuspension(group int, s syscall.Signal) {
 
 // resume continues a group, in the foreground if this process is there.
 func resume(group int) {
-	if inForeground() {
+	if InForeground() {
 		setForeground(group)
 	}
 	signalAll([]int{-group}, syscall.SIGCONT)
@@ -99,8 +99,8 @@ func SuspendWith(group int) {
 	signalAll([]int{-group}, syscall.SIGCONT)
 }
 
-// inForeground reports whether this process receives Ctrl-C from its terminal.
-func inForeground() bool { return foregroundGroup() == syscall.Getpgrp() }
+// InForeground reports whether this process receives the signals of its terminal, such as Ctrl-C.
+func InForeground() bool { return foregroundGroup() == syscall.Getpgrp() }
 
 // foregroundGroup returns the process group that holds the terminal, or -1 without a terminal.
 func foregroundGroup() int {

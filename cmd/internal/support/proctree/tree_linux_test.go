@@ -118,7 +118,7 @@ func TestANestedTreeIsLeftToItsOwner(t *testing.T) {
 }
 
 func TestASignalIsWitnessedFromTheStart(t *testing.T) {
-	if inForeground() {
+	if InForeground() {
 		t.Skip("on a terminal, the command shares this test's process group")
 	}
 	for i := range 200 {

@@ -17,11 +17,7 @@ import (
 // unit's user and groups for good. It returns the only paths where the unit can keep files, or nil
 // if there is no known limit.
 func Imitate(ctx context.Context, unit string) (writable []string, _ error) {
-	properties := map[string]string{}
-	for line := range strings.Lines(query(ctx, "show", unit)) {
-		name, value, _ := strings.Cut(strings.TrimSpace(line), "=")
-		properties[name] = value
-	}
+	properties := parseProperties(query(ctx, "show", unit))
 	if name := properties["User"]; name != "" && os.Geteuid() == 0 {
 		if err := become(name, properties["Group"], strings.Fields(properties["SupplementaryGroups"])); err != nil {
 			return nil, fmt.Errorf("cannot take the user and groups of %s: %w", unit, err)

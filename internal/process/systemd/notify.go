@@ -1,6 +1,7 @@
 // Package systemd implements the systemd service protocols: readiness notification ([Notify]), the
-// watchdog ([Watch]), slow and failed starts ([Waiting], [StartFailed]), and keeping listening
-// sockets open across restarts ([Store]). Outside a unit with Type=notify, notifications do nothing.
+// watchdog ([Watch]), slow and failed starts ([Waiting], [Startup], [StartFailed]), and keeping
+// listening sockets open across restarts ([Store]). Outside a unit with Type=notify, notifications
+// do nothing.
 package systemd
 
 import (

@@ -19,6 +19,9 @@ const ExitConfig = 78
 // bootPatience is how long a process that waits for its cluster may hold up the boot.
 const bootPatience = 5 * time.Second
 
+// maxStatus limits the bytes of a status text.
+const maxStatus = 1000
+
 // started records that the process has reported that it is ready.
 var started atomic.Bool
 
@@ -50,10 +53,7 @@ func Waiting(ctx context.Context, log *slog.Logger, reason string) (ready func()
 			return
 		}
 		send(log, "STATUS="+reason)
-		if Booting(ctx) {
-			log.Warn("letting the boot continue", "reason", reason)
-			send(log, Ready)
-		}
+		releaseBoot(ctx, log, reason)
 		announced = true
 	})
 	return func() {
@@ -66,6 +66,16 @@ func Waiting(ctx context.Context, log *slog.Logger, reason string) (ready func()
 	}
 }
 
+// releaseBoot reports readiness if the host is booting, and returns whether it did.
+func releaseBoot(ctx context.Context, log *slog.Logger, reason string) bool {
+	if !Booting(ctx) {
+		return false
+	}
+	log.Warn("letting the boot continue", "reason", reason)
+	send(log, Ready)
+	return true
+}
+
 // StartFailed shows why the process is about to exit in 'systemctl status', and reports whether it
 // should exit with [ExitConfig]. That is so if it never became ready and the cause is permanent.
 // During the boot no cause is permanent, because a later unit may still provide a file.
@@ -73,6 +83,6 @@ func StartFailed(reason string, permanent bool) bool {
 	if !supervised() || started.Load() {
 		return false
 	}
-	send(slog.New(slog.DiscardHandler), "STATUS="+clip.Valid(reason, 1000))
+	send(slog.New(slog.DiscardHandler), "STATUS="+clip.Valid(reason, maxStatus))
 	return permanent && !Booting(context.Background())
 }

@@ -28,7 +28,11 @@ func serviceCommand(g *globals) *cobra.Command {
   muster ctl service show web --namespace shop
   muster ctl service drain web/web-1 --for 30m --reason "new disk"`,
 	}
-	cmd.AddCommand(serviceListCommand(g), serviceShowCommand(g), serviceDrainCommand(g), serviceResumeCommand(g), serviceWeightCommand(g), serviceSetCommand(g), serviceDeregisterCommand(g), serviceForgetCommand(g))
+	cmd.AddCommand(
+		serviceListCommand(g), serviceShowCommand(g), serviceWaitCommand(g), serviceDrainCommand(g),
+		serviceResumeCommand(g), serviceWeightCommand(g), serviceSetCommand(g), serviceDeregisterCommand(g),
+		serviceForgetCommand(g),
+	)
 	return cmd
 }
 

@@ -15,7 +15,10 @@ import (
 
 // metricsPart serves metrics and health on the HTTP API's port, and on a separate port that other
 // hosts may reach.
-type metricsPart struct{ listen string }
+type metricsPart struct {
+	listen     string
+	registered http.Handler // serves /registered in `muster registrar run`
+}
 
 func (p *metricsPart) declare(s *schema) {
 	s.flags.StringVar(&p.listen, "metrics-listen", "", "address on which to serve /metrics, /livez and /readyz (default: none)")
@@ -38,6 +41,8 @@ func (p *metricsPart) start(ctx context.Context, a *agent) error {
 	a.mountHealth(mux.Handle)
 	if isSidecar(a.cfg) {
 		mux.Handle("GET /registered", newSidecarProbe(a))
+	} else if p.registered != nil {
+		mux.Handle("GET /registered", p.registered)
 	}
 	a.serveHTTP(ctx, l, mux)
 	return nil

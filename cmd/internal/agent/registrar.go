@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/files/textfile"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/process/systemd"
 	"github.com/musterhq/muster/internal/protocol/removal"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/consulnode"
@@ -36,6 +37,8 @@ type registrarPart struct {
 	// beforeRegistering is set in `muster registrar`; see OpenRegistrar.
 	beforeRegistering func(apiURL string, r *registrar.Registrar) error
 	probe             func(context.Context, registry.Check) probe.Result // may be nil
+	// secretAPI limits the loopback listener to those who know the URL that beforeRegistering gets.
+	secretAPI bool
 }
 
 func (p *registrarPart) declare(s *schema) {
@@ -133,14 +136,20 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 		return err
 	}
 	a.onStop(func() error { p.stop(ctx); return nil })
+	for _, l := range listeners {
+		api := a.registrar.API()
+		if p.secretAPI && l.Addr().Network() == "tcp" {
+			var path string
+			api, path = behindSecret(api)
+			url += path
+		}
+		a.serveHTTP(ctx, l, api)
+	}
 	if p.beforeRegistering != nil {
 		if err := p.beforeRegistering(url, a.registrar); err != nil {
 			_ = a.registrar.CloseBecause(ctx, removal.Crashed) // on failure, the lease expires
 			return err
 		}
-	}
-	for _, l := range listeners {
-		a.serveHTTP(ctx, l, a.registrar.API())
 	}
 	if a.cfg.dataDir != "" {
 		p.clash = clashDetector{registrar: a.registrar, client: a.client, catalog: &a.cache.catalog, log: a.log, mayScan: !isSidecar(a.cfg), remedy: a.cloneRemedy()}
@@ -261,6 +270,11 @@ type RegistrarConfig struct {
 	EarlyDetection bool
 	// RunsCommand means that the services are those of a child process, which usually dies with this one.
 	RunsCommand bool
+	// SharesAPI opens API.HTTP to all local programs. With RunsCommand, it otherwise has a secret URL.
+	SharesAPI bool
+	// Startup, if set, follows the services until they are registered and healthy. /registered and
+	// /readyz then wait for that too.
+	Startup *systemd.Startup
 	// Probe is [registrar.Options.Probe].
 	Probe func(context.Context, registry.Check) probe.Result
 }
@@ -273,9 +287,15 @@ func OpenRegistrar(
 	ctx context.Context, cfg RegistrarConfig, log *slog.Logger,
 	before func(apiURL string, r *registrar.Registrar) error,
 ) (r *registrar.Registrar, stop func() error, err error) {
-	p := &registrarPart{beforeRegistering: before, probe: cfg.Probe}
+	p := &registrarPart{beforeRegistering: before, probe: cfg.Probe, secretAPI: cfg.RunsCommand && !cfg.SharesAPI}
 	metrics := new(metricsPart)
-	c := newConfig(metrics, p, new(aliasPart), &presencePart{runsCommand: cfg.RunsCommand})
+	parts := []part{metrics, p, new(aliasPart), &presencePart{runsCommand: cfg.RunsCommand}}
+	if cfg.Startup != nil {
+		readiness := &readinessPart{startup: cfg.Startup, runsCommand: cfg.RunsCommand}
+		parts, metrics.registered = append(parts, readiness), readiness
+	}
+
+	c := newConfig(parts...)
 	metrics.listen, c.EarlyDetection = cfg.MetricsListen, cfg.EarlyDetection
 	p.cfg, c.node, c.enroll.stored, c.enroll.anyEndpoints = cfg.Config, cfg.Node.Name, cfg.Identity, cfg.AnyEndpoints
 	c.useStore(cfg.Store)

@@ -68,6 +68,7 @@ func (f *storeFlags) add(cmd *cobra.Command) {
 
 // apply overrides cfg with the flags that were set, and gives it the name of the host's identity.
 func (f *storeFlags) apply(cfg *lib.Config) (err error) {
+	f.agent.SharesAPI = f.variables.Flags.Changed("api-http")
 	c := &cfg.Store
 	if list := clientenv.Endpoints(config.Getenv); list != "" && len(c.Endpoints) == 0 {
 		c.Endpoints = []string{list}

@@ -47,10 +47,8 @@ func keepRegistered(ctx context.Context, s service) error {
 	var cmd *child
 	enrolling, stop := signal.NotifyContext(ctx, s.stop.requests()...)
 	defer stop()
-	ready := func() {} // a wrapped command reports its own readiness
-	if len(s.command) == 0 {
-		ready = systemd.Waiting(enrolling, s.logger, "waiting for the cluster, to enroll this host")
-	}
+	opened, stopReporting := s.reportStart(enrolling)
+	defer stopReporting()
 	start := func(url string, r *lib.Registrar) (err error) {
 		// start the command first, so that the instance gets no traffic if that fails
 		if len(s.command) > 0 {
@@ -73,7 +71,7 @@ func keepRegistered(ctx context.Context, s service) error {
 	}
 	// ignore the error: only the wrapped command determines the exit code
 	defer func() { _ = closeAgent() }()
-	ready()
+	opened()
 
 	for {
 		select {
@@ -93,6 +91,7 @@ func keepRegistered(ctx context.Context, s service) error {
 		case <-ctx.Done():
 			return l.run(context.WithoutCancel(ctx), syscall.SIGTERM)
 		case <-exited(cmd):
+			stopReporting()
 			s.logger.Info("command ended; deregistering")
 			s.warnIfDaemonized(cmd)
 			cause := removal.Deregistered

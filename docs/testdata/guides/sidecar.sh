@@ -30,4 +30,5 @@ if $secure; then
   env -i PATH="$PATH" $(< "$(setting EnvironmentFile)") $(setting ExecStart | sed 's#/usr/bin/web#application#; s#/usr/bin/##') > unit.log 2>&1 &
   resolves h13-web.web.default 10.0.0.11
   expect ok 'curl -s 10.0.0.11:8080'
+  expect 'h13-web, PASSING' "$(block sh 4)"
 fi

@@ -28,7 +28,7 @@ var (
 )
 
 const (
-	// hostAddr is the address of the booted host, whose name is h3.
+	// hostAddr is the address of the first booted host, whose name is h3.
 	hostAddr = "10.0.0.13"
 	// patience limits each wait. It is shorter than systemd's 90 s, so that no result depends on a
 	// unit that timed out.
@@ -39,6 +39,8 @@ const (
 type machine struct {
 	*cluster.Production
 	t       *testing.T
+	name    string
+	addr    string
 	dir     string
 	cgroups []string
 	nspawn  *program.Process // nil while the host is down
@@ -57,20 +59,27 @@ func withMachine(t *testing.T, test func(*machine)) {
 	// systemd-nspawn needs more room in /run than the sandbox gives it.
 	must.Do(t, syscall.Mount("", "/run", "", syscall.MS_REMOUNT, "size=64m"))
 	cluster.WithProduction(t, func(p *cluster.Production) {
-		m := &machine{Production: p, t: t, dir: t.TempDir()}
 		serveSiteDNS(t)
-		m.createDisk()
-		m.createCgroups()
-		t.Cleanup(func() {
-			if t.Failed() && m.nspawn != nil {
-				journal, _ := m.try("systemctl --failed; journalctl -n 120 -u 'muster*' -u nginx -u '*.target' | cut -c1-260")
-				t.Log(journal)
-			}
-			m.kill()
-		})
-		m.boot()
-		test(m)
+		test(bootMachine(t, p, 3))
 	})
+}
+
+// bootMachine boots the host hN, with the address 10.0.0.1N.
+func bootMachine(t *testing.T, p *cluster.Production, n int) *machine {
+	t.Helper()
+	m := &machine{Production: p, t: t, dir: t.TempDir(), name: fmt.Sprint("h", n), addr: fmt.Sprint("10.0.0.1", n)}
+	m.createDisk()
+	m.createCgroups()
+	t.Cleanup(func() {
+		if t.Failed() && m.nspawn != nil {
+			journal, _ := m.try(`systemctl --failed
+				journalctl -n 120 -u 'muster*' -u web -u nginx -u '*.target' | cut -c1-260`)
+			t.Log(journal)
+		}
+		m.kill()
+	})
+	m.boot()
+	return m
 }
 
 // shell runs shell code outside the host, in the machine's directory.
@@ -86,10 +95,11 @@ func (m *machine) shell(code string) {
 func (m *machine) createDisk() {
 	m.shell(`mkdir upper work root docker
 		mount -t overlay overlay -o lowerdir='` + *debianRoot + `',upperdir=upper,workdir=work root
-		echo h3 > root/etc/hostname
-		echo 127.0.0.1 localhost h3 > root/etc/hosts
+		echo ` + m.name + ` > root/etc/hostname
+		echo 127.0.0.1 localhost ` + m.name + ` > root/etc/hosts
 		systemd-id128 new > root/etc/machine-id
-		printf '%s\n' [Match] Name=host0 [Network] LinkLocalAddressing=no Address=` + hostAddr + `/16 Gateway=` + siteDNS + ` DNS=` + siteDNS + ` > root/etc/systemd/network/10-lan.network
+		printf '%s\n' [Match] Name=host0 [Network] LinkLocalAddressing=no Address=` + m.addr + `/16 \
+			Gateway=` + siteDNS + ` DNS=` + siteDNS + ` > root/etc/systemd/network/10-lan.network
 		systemctl --quiet --root root enable systemd-networkd
 		systemctl --quiet --root root mask apt-daily.timer apt-daily-upgrade.timer
 		cp '` + *distDir + `'/muster_*.deb root/root/`)
@@ -106,7 +116,8 @@ func (m *machine) createCgroups() {
 		if m.cgroups == nil {
 			m.t.Cleanup(m.removeCgroups)
 		}
-		m.cgroups = append(m.cgroups, filepath.Join(hierarchy, "muster-"+filepath.Base(filepath.Dir(m.dir))))
+		group := "muster-" + m.name + "-" + filepath.Base(filepath.Dir(m.dir))
+		m.cgroups = append(m.cgroups, filepath.Join(hierarchy, group))
 	}
 }
 
@@ -132,8 +143,9 @@ func (m *machine) removeCgroups() {
 func (m *machine) boot() {
 	m.t.Helper()
 	m.removeCgroups()
-	const script = `for group; do mkdir "$group"; echo $$ > "$group/cgroup.procs"; done
-		exec systemd-nspawn --boot --directory root --machine h3 --register=no --keep-unit --network-bridge br0 \
+	script := `for group; do mkdir "$group"; echo $$ > "$group/cgroup.procs"; done
+		exec systemd-nspawn --boot --directory root --machine ` + m.name + ` \
+			--register=no --keep-unit --network-bridge br0 \
 			--resolv-conf=off --link-journal=no --system-call-filter='@keyring bpf' --bind "$PWD/docker:/var/lib/docker" < /dev/null`
 	env := []string{"SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1", "SYSTEMD_NSPAWN_API_VFS_WRITABLE=network", "SYSTEMD_NSPAWN_LOCK=0"}
 	var err error
@@ -179,7 +191,7 @@ func (m *machine) stop(signal syscall.Signal) {
 	}
 	m.nspawn = nil
 	m.await("the host's network device is gone", func() error {
-		if exec.Command("ip", "link", "show", "vb-h3").Run() == nil {
+		if exec.Command("ip", "link", "show", "vb-"+m.name).Run() == nil {
 			return errors.New("it is still there")
 		}
 		return nil
@@ -210,7 +222,7 @@ func (m *machine) try(code string) (string, error) {
 	cmd.WaitDelay = time.Second
 	out, err := cmd.CombinedOutput()
 	if err != nil {
-		err = fmt.Errorf("h3$ %s: %w\n%s", code, err, out)
+		err = fmt.Errorf("%s$ %s: %w\n%s", m.name, code, err, out)
 	}
 	return strings.TrimSpace(string(out)), err
 }
@@ -236,7 +248,7 @@ func (m *machine) eventually(code string) {
 func (m *machine) fails(code, text string) {
 	m.t.Helper()
 	if out, err := m.try(code); err == nil || !strings.Contains(out, text) {
-		m.t.Fatalf("h3$ %s: got %v, want a failure with %q\n%s", code, err, text, out)
+		m.t.Fatalf("%s$ %s: got %v, want a failure with %q\n%s", m.name, code, err, text, out)
 	}
 }
 

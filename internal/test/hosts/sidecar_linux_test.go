@@ -11,6 +11,19 @@ trap 'touch /srv/reloaded' HUP
 busybox httpd -f -p 8080 -h /srv &
 while :; do sleep 0.1; done`
 
+// sidecarUnit returns the guide's unit, with pairs of old and new text replaced.
+func (m *machine) sidecarUnit(replace ...string) string {
+	return m.block("docs/guides/sidecar.md", "Run a service under systemd", 1, replace...)
+}
+
+// prepareSidecar installs a script as the guide's program, with a page to serve and a token.
+func (m *machine) prepareSidecar(script string) {
+	m.add("/srv/index.html", "backend")
+	m.add("/usr/bin/web", script)
+	m.run("chmod +x /usr/bin/web; chown www-data /srv")
+	m.add("/etc/muster/registrar.env", "MUSTER_ENROLL_TOKEN="+m.Ctl("token", "create", "--for", "agent"))
+}
+
 func TestTheGuidesSidecarsDrainAndRestart(t *testing.T) {
 	withMachine(t, func(m *machine) {
 		m.install()
@@ -34,18 +47,15 @@ func TestTheGuidesSidecarPassesOnItsWatchdogAndSocket(t *testing.T) {
 	withMachine(t, func(m *machine) {
 		m.install()
 		m.Host("h1").Run("muster agent drain --data-dir /var/lib/muster-agent")
-		m.add("/srv/index.html", "backend")
-		m.add("/etc/muster/registrar.env", "MUSTER_ENROLL_TOKEN="+m.Ctl("token", "create", "--for", "agent"))
-		unit := m.block("docs/guides/sidecar.md", "Run a service under systemd", 1)
+		m.prepareSidecar(watchedWeb)
+		unit := m.sidecarUnit()
 		m.checkSidecarWatchdog(unit)
 		m.checkSidecarSocket(unit)
 	})
 }
 
 func (m *machine) checkSidecarWatchdog(unit string) {
-	m.add("/usr/bin/web", watchedWeb)
-	m.run("chmod +x /usr/bin/web")
-	m.addUnit("web", strings.Replace(unit, "Type=exec", "Type=notify\nNotifyAccess=all\nWatchdogSec=6", 1))
+	m.addUnit("web", strings.Replace(unit, "Type=notify", "Type=notify\nNotifyAccess=all\nWatchdogSec=6", 1))
 	m.awaitAnswer("web", hostAddr)
 
 	m.run("sleep 13") // two intervals of the watchdog
@@ -76,11 +86,8 @@ func (m *machine) checkSidecarSocket(unit string) {
 }
 
 func (m *machine) checkSidecarUnit() {
-	m.add("/srv/index.html", "backend")
-	m.add("/usr/bin/web", sidecarWeb)
-	m.run("chmod +x /usr/bin/web")
-	m.add("/etc/muster/registrar.env", "MUSTER_ENROLL_TOKEN="+m.Ctl("token", "create", "--for", "agent"))
-	m.addUnit("web", m.block("docs/guides/sidecar.md", "Run a service under systemd", 1))
+	m.prepareSidecar(sidecarWeb)
+	m.addUnit("web", m.sidecarUnit())
 	m.awaitAnswer("web", hostAddr)
 
 	m.run("systemctl reload web")

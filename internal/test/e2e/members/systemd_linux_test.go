@@ -14,6 +14,7 @@ import (
 	"github.com/coreos/go-systemd/v22/unit"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
+	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/internal/testutil/slot"
@@ -187,8 +188,11 @@ func TestCommandUnderRegistrarNotifiesSystemd(t *testing.T) {
 		"\nMUSTER_LISTEN_CLIENT_URLS=http://"+client+"\nMUSTER_LISTEN_PEER_URLS=http://"+harness.FreePort(t),
 		"/usr/bin/muster", harness.Muster, "/var/lib/muster", t.TempDir())
 	member.awaitNotify(t, "READY=1")
-	s := startUnit(t, sidecarGuideUnit(t), "MUSTER_ENDPOINTS="+client, "/usr/bin/muster", harness.Muster,
-		"Type=exec", "Type=notify\nNotifyAccess=all",
+	bin := t.TempDir()
+	must.Do(t, program.WriteScript(filepath.Join(bin, "systemctl"), "#!/bin/sh\necho NotifyAccess=all"))
+	environment := "MUSTER_ENDPOINTS=" + client + "\nINVOCATION_ID=\nPATH=" + bin
+	s := startUnit(t, sidecarGuideUnit(t), environment, "/usr/bin/muster", harness.Muster,
+		"Type=notify", "Type=notify\nNotifyAccess=all", "/var/lib/muster-registrar", t.TempDir(),
 		"/usr/bin/web --listen :8080", harness.Muster+" dns --endpoints "+client+" --listen "+dns,
 		"--check http:/", "--check tcp:"+dns, " -- ", " --drain-delay 0s -- ")
 	s.awaitNotify(t, "READY=1")

@@ -103,7 +103,9 @@ func (w *serviceWait) run(ctx context.Context, client *sdk.Client, readTimeout t
 		reading, cancel := calltimeout.Context(ctx, readTimeout)
 		records, rev, err := reg.List(reading, w.ns, w.name)
 		cancel()
-		if err != nil && !sdk.IsTransient(err) && !errors.Is(err, context.DeadlineExceeded) {
+		if sdk.IsTransient(err) || errors.Is(err, context.DeadlineExceeded) {
+			records = nil // they may be incomplete
+		} else if err != nil {
 			return serviceResult{}, err
 		}
 
@@ -145,7 +147,8 @@ func (w *serviceWait) obstacle(r registry.Record) string {
 		}
 		r.Override = nil
 	}
-	if r.Err == nil && registry.Effective(&r.Instance, r.Health, r.Override, r.Suspect).Serving() {
+	status := registry.Effective(&r.Instance, r.Health, r.Override, r.Suspect)
+	if r.Err == nil && (status == registry.StatusPassing || status == registry.StatusWarning) {
 		return ""
 	}
 

@@ -43,7 +43,7 @@ func startNotifyUnit(t *testing.T, systemctl, endpoint string, extra ...string) 
 
 	args := append([]string{
 		"run", "--name", "web", "--port", "8080", "--node", "h1", "--endpoints", endpoint, "--drain-delay", "9m",
-		"--check", "exec:test -e " + u.dir + "/healthy", "--check-interval", "1s", "--metrics-listen", u.metrics,
+		"--check", "exec:ls " + u.dir + "/healthy", "--check-interval", "1s", "--metrics-listen", u.metrics,
 	}, extra...)
 	prepare := fmt.Sprintf("unset INVOCATION_ID; export NOTIFY_SOCKET=%s PATH=%s:$PATH", address, u.dir)
 	u.program = start(t, "registrar", underUnit(t, prepare, append(args, "--", "sleep", "1000")))
@@ -143,14 +143,14 @@ func TestAnOutageDoesNotHangTheBoot(t *testing.T) {
 func TestACrashedSidecarsHealthDoesNotMakeItsSuccessorReady(t *testing.T) {
 	slot.Parallel(t)
 	s := startServer(t)
-	flags := []string{"--lease-file", filepath.Join(t.TempDir(), "lease"), "--fall", "100"}
-	first := launch(t, "registrar", webArgs(s, nominal, flags[0], flags[1], "--ttl", "1m")...)
+	flags := []string{"--lease-file", filepath.Join(t.TempDir(), "lease"), "--ttl", "1m"}
+	first := launch(t, "registrar", webArgs(s, append(flags, nominal)...)...)
 	watch(t, s).await(t, "h1-web=PASSING", waitTimeout)
 	first.signal(t, syscall.SIGKILL)
 	first.end(t)
 
-	u := startNotifyUnit(t, "NotifyAccess=main", s.client, flags...)
-	u.staysUnreadyUntil("exit status 1")
+	u := startNotifyUnit(t, "NotifyAccess=main", s.client, append(flags, "--fall", "100")...)
+	u.staysUnreadyUntil("healthy") // the output of the check names the file
 	u.heal()
 	u.awaitNotification("READY=1")
 }

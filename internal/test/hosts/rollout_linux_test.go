@@ -34,7 +34,13 @@ func TestRestartingThreeHostsInTurnLosesNoRequest(t *testing.T) {
 		}
 		m.Ctl("service", "wait", "web", "--count", "3")
 
-		stop := startRequests(t.Context(), m.Host("m1").Addr+":8600")
+		h2 := m.Host("h2")
+		h2.Stop()
+		h2.Configure("MUSTER_DNS_LISTEN=" + h2.Addr + ":8600")
+		h2.Start()
+		h2.Await("test $(dig @" + h2.Addr + " -p 8600 +short web.svc.muster.internal | grep -c '^10.0.0.1[345]$') = 3")
+
+		stop := startRequests(t.Context(), h2.Addr+":8600")
 		for _, h := range machines {
 			h.run("systemctl restart web")
 			m.Ctl("service", "wait", "web", "--node", h.name, "--timeout", "1ms") // it is already healthy
@@ -151,7 +157,7 @@ func TestOtherTypesOfUnitDoNotWaitForTheSidecar(t *testing.T) {
 		m.run("systemctl stop web")
 
 		m.addUnit("standby", m.sidecarUnit("Type=notify", "Type=exec", "http:/", "http:/absent"))
-		m.eventually("curl -fsS localhost:8080")
-		m.awaitAnswer("web", "")
+		m.Host("laptop").Await("muster ctl service wait web --node h3 --timeout 1s 2>&1 | grep 'Error: .*404'")
+		m.run("systemctl is-active standby")
 	})
 }

@@ -149,15 +149,29 @@ func TestOtherTypesOfUnitDoNotWaitForTheSidecar(t *testing.T) {
 		m.Host("h1").Run("muster agent drain --data-dir /var/lib/muster-agent")
 		m.prepareSidecar(lateWeb)
 
-		m.add("/etc/systemd/system/web.service", m.sidecarUnit("Type=notify", "Type=notify\nNotifyAccess=all"))
-		m.run("systemctl start --no-block web")
-		m.awaitAnswer("web", hostAddr)
-		m.run(`sleep 2; test "$(systemctl is-active web)" = activating; touch /srv/warm`)
-		m.eventually("systemctl is-active web")
-		m.run("systemctl stop web")
+		const notifying = "Type=notify\nNotifyAccess=all"
+		m.add("/etc/systemd/system/web.service", m.sidecarUnit("Type=notify", notifying))
+		m.checkProgramDecidesReadiness("systemctl")
+
+		// A user's unit of the same name must not be mistaken for the system's.
+		m.run("sed -i /NotifyAccess/d /etc/systemd/system/web.service; systemctl daemon-reload")
+		m.add("/etc/systemd/user/web.service", m.sidecarUnit("Type=notify", notifying, "User=www-data", ""))
+		m.run("systemctl start user@$(id -u www-data); chmod a+rX /etc/muster /etc/muster/registrar.env")
+		m.run("mkdir -p /var/www; chown www-data /var/www")
+		m.checkProgramDecidesReadiness("sudo -u www-data XDG_RUNTIME_DIR=/run/user/$(id -u www-data) systemctl --user")
 
 		m.addUnit("standby", m.sidecarUnit("Type=notify", "Type=exec", "http:/", "http:/absent"))
 		m.Host("laptop").Await("muster ctl service wait web --node h3 --timeout 1s 2>&1 | grep 'Error: .*404'")
 		m.run("systemctl is-active standby")
 	})
+}
+
+// checkProgramDecidesReadiness starts and stops the unit of lateWeb with the given command.
+func (m *machine) checkProgramDecidesReadiness(systemctl string) {
+	m.run(systemctl + " start --no-block web")
+	m.awaitAnswer("web", hostAddr)
+	m.run("sleep 2; " + systemctl + " is-active web | grep activating; touch /srv/warm")
+	m.eventually(systemctl + " is-active web")
+	m.run(systemctl + " stop web; rm /srv/warm")
+	m.awaitAnswer("web", "")
 }

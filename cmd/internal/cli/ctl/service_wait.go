@@ -3,114 +3,185 @@ package ctl
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
-	"net/url"
-	"slices"
-	"strconv"
 	"strings"
 	"time"
 
-	"github.com/spf13/pflag"
+	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/discovery/httpapi"
+	"github.com/musterhq/muster/cmd/internal/support/calltimeout"
 	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/base/saturate"
+	"github.com/musterhq/muster/internal/diagnosis/phrase"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/consulnode"
 	"github.com/musterhq/muster/sdk"
 )
 
-// waitFlag is the value of --wait: how long to wait for a change to reach all watchers. Zero
-// disables waiting.
-type waitFlag struct{ time.Duration }
+const (
+	// serviceWaitPoll is how often 'service wait' reads the service.
+	serviceWaitPoll = 250 * time.Millisecond
+	// maxExplained is the number of instances whose state a timeout reports.
+	maxExplained = 5
+)
 
-func (p *waitFlag) addFlag(fs *pflag.FlagSet) {
-	fs.DurationVar(&p.Duration, "wait", 0, "wait until all watching clients have received the change and cached DNS answers have expired; fail if a client has not received it within this duration")
-	fs.Lookup("wait").NoOptDefVal = "30s"
+// A serviceWait holds the arguments of 'service wait'.
+type serviceWait struct {
+	ns, name      string
+	node, version string // empty for any
+	count         int
+	timeout       time.Duration // 0 for no limit
 }
 
-// await blocks until every member has delivered revision rev to all watchers of the services, and
-// until older DNS answers have expired from resolvers' caches.
-func (p waitFlag) await(ctx context.Context, v *invocation, client *sdk.Client, services []string, rev int64) error {
-	if p.Duration == 0 || rev == 0 {
-		return nil
+func serviceWaitCommand(g *globals) *cobra.Command {
+	var w serviceWait
+	var namespace string
+	cmd := &cobra.Command{
+		Use:   "wait SERVICE",
+		Short: "Wait until a service has healthy instances",
+		Long: `Wait until a service has --count healthy instances, and show them as 'service show' does. An instance
+is healthy if its checks pass or warn, and it is neither suspect nor stopping. The service need not exist
+yet, and the wait continues through an outage of the cluster.
+
+A drained instance counts only with --node, so that a deployment can drain a host, restart the program,
+wait, and then resume the host. Pass --version if the old instance may still be registered.
+
+After --timeout, the command says why the instances do not count, and exits with code 1.`,
+		Example: `  muster ctl service wait web
+  muster ctl service wait web --node h1
+  muster ctl service wait web.shop --version 1.4.2 --count 3 --timeout 10m`,
+		RunE: g.runForResult(serviceResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
+			if err := w.parse(args, namespace); err != nil {
+				return nil, err
+			}
+			client, err := v.open(ctx)
+			if err != nil {
+				return nil, err
+			}
+
+			r, err := w.run(ctx, client, g.commandTimeout)
+			if err != nil {
+				return nil, err
+			}
+			return v.listed(r, ""), nil
+		}),
 	}
-	listing, cancel := context.WithTimeout(ctx, v.g.commandTimeout)
-	defer cancel()
-	members, err := client.MemberList(listing)
-	if err != nil {
-		return err
+	f := cmd.Flags()
+	f.StringVar(&namespace, "namespace", "",
+		`namespace to use if the service name does not include one (default "default")`)
+	f.StringVar(&w.node, "node", "", "count only the instances on this host, even if they are drained")
+	f.StringVar(&w.version, "version", "", "count only the instances with this version")
+	f.IntVar(&w.count, "count", 1, "number of healthy instances to wait for")
+	f.DurationVar(&w.timeout, "timeout", 2*time.Minute, "fail after waiting this long (0: no limit)")
+	return cmd
+}
+
+func (w *serviceWait) parse(args []string, namespace string) (err error) {
+	switch {
+	case len(args) != 1:
+		return badArgs("service wait needs one argument, the service's name")
+	case w.count < 1:
+		return badArgs("--count must be at least 1")
+	case w.timeout < 0:
+		return badArgs("--timeout must not be negative")
 	}
-	tls, err := v.g.tlsConfig()
-	if err != nil {
-		return err
+
+	if w.ns, w.name, err = registry.ParseService(qualifyService(args[0], namespace)); err != nil {
+		return badArgs("%s: %v", args[0], err)
 	}
-	httpClient := &http.Client{Transport: &http.Transport{TLSClientConfig: tls}}
-	defer httpClient.CloseIdleConnections()
-	query := url.Values{"service": services, "rev": {strconv.FormatInt(rev, 10)}, "wait": {strconv.Itoa(int(max(p.Duration, time.Second) / time.Second))}}.Encode()
-	ctx, cancel = context.WithTimeout(ctx, saturate.Add(p.Duration, v.g.commandTimeout))
-	defer cancel()
-	ttl, err := v.awaitDelivery(ctx, httpClient, members, query)
-	if err != nil {
-		return err
-	}
-	if !retry.Sleep(ctx, time.Duration(ttl)*time.Second) {
-		return ctx.Err()
+	if w.node != "" {
+		w.node = consulnode.StoredName(w.node)
 	}
 	return nil
 }
 
-// awaitDelivery waits until every member has notified all its watchers, and returns the longest DNS
-// TTL.
-func (v *invocation) awaitDelivery(ctx context.Context, httpClient *http.Client, members []sdk.Member, query string) (ttl uint32, err error) {
-	answers, late := make([]httpapi.Heard, len(members)), make([][]string, len(members))
-	inParallel(members, func(i int, m sdk.Member) {
-		name := cmp.Or(m.Name, strconv.FormatUint(m.ID, 16))
-		err := v.queryDelivery(ctx, httpClient, m.ClientURLs, query, &answers[i])
-		if err != nil {
-			late[i] = []string{fmt.Sprintf("member %s (%v)", name, err)}
+// run reads the service until enough instances count, and returns those. The timeout does not cut a
+// read short, so that even the shortest one gives a verdict. readTimeout limits each read.
+func (w *serviceWait) run(ctx context.Context, client *sdk.Client, readTimeout time.Duration) (serviceResult, error) {
+	reg := registry.New(registry.Config{Store: client, Workers: true})
+	for began := time.Now(); ; {
+		reading, cancel := calltimeout.Context(ctx, readTimeout)
+		records, rev, err := reg.List(reading, w.ns, w.name)
+		cancel()
+		if sdk.IsTransient(err) || errors.Is(err, context.DeadlineExceeded) {
+			records = nil // they may be incomplete
+		} else if err != nil {
+			return serviceResult{}, err
 		}
-		for _, watcher := range answers[i].Late {
-			late[i] = append(late[i], watcher+" at member "+name)
+
+		r := serviceResult{Revision: rev, Namespace: w.ns, Name: w.name}
+		var obstacles []string
+		for i, line := range newInstanceLines(records) {
+			if w.node != "" && line.Node != w.node {
+				continue
+			}
+			if obstacle := w.obstacle(records[i]); obstacle != "" {
+				obstacles = append(obstacles, line.ID+" "+obstacle)
+			} else {
+				r.Instances = append(r.Instances, line)
+			}
 		}
-	})
-	if names := slices.Concat(late...); len(names) > 0 {
-		return 0, &failure{
-			code: exitError, text: "the change is stored, but has not yet reached " + strings.Join(names, ", "),
-			hint: "a disconnected client may keep using old data; check the listed clients and members, or wait longer, for example with --wait=2m",
+
+		switch {
+		case len(r.Instances) >= w.count:
+			return r, nil
+		case w.timeout > 0 && time.Since(began) >= w.timeout:
+			return serviceResult{}, w.timedOut(len(r.Instances), obstacles, err)
+		case !retry.Sleep(ctx, serviceWaitPoll):
+			return serviceResult{}, ctx.Err()
 		}
 	}
-	for _, a := range answers {
-		ttl = max(ttl, a.TTL)
-	}
-	return ttl, nil
 }
 
-// queryDelivery queries one member's /v1/heard at the first of its URLs that responds.
-func (v *invocation) queryDelivery(ctx context.Context, httpClient *http.Client, urls []string, query string, answer *httpapi.Heard) error {
-	err := errors.New("the member has not published a client URL")
-	for _, u := range urls {
-		if err = v.getJSON(ctx, httpClient, u+"/v1/heard?"+query, answer); err == nil {
-			return nil
-		}
+// obstacle says why an instance does not count, or returns "" if it does.
+func (w *serviceWait) obstacle(r registry.Record) string {
+	if r.Err == nil && w.version != "" && r.Instance.Version != w.version {
+		return fmt.Sprintf("has the version %q", r.Instance.Version)
 	}
-	return err
+
+	if w.node != "" {
+		// An instance that drains on its own is stopping. 'agent drain' also sets an override.
+		isDrained := (r.Override != nil && r.Override.Admin != "") || r.Instance.FollowsDrain
+		if isDrained && r.Instance.State == registry.StateDraining {
+			r.Instance.State = registry.StateUp
+		}
+		r.Override = nil
+	}
+	status := registry.Effective(&r.Instance, r.Health, r.Override, r.Suspect)
+	if r.Err == nil && (status == registry.StatusPassing || status == registry.StatusWarning) {
+		return ""
+	}
+
+	line := newInstanceLine(r, nil)
+	if line.Reason == "" {
+		return "is " + line.Status
+	}
+	return fmt.Sprintf("is %s (%s)", line.Status, line.Reason)
 }
 
-func (v *invocation) getJSON(ctx context.Context, httpClient *http.Client, url string, answer any) error {
-	q, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+// timedOut returns the error for the last read, which found the given instances or failed with err.
+func (w *serviceWait) timedOut(healthy int, obstacles []string, err error) error {
+	subject := w.name
+	if w.ns != registry.DefaultNamespace {
+		subject += "." + w.ns
+	}
+	hint := "'service show " + subject + "' lists the service's instances"
+	if w.node != "" {
+		subject += " on " + w.node
+	}
 	if err != nil {
-		return err
+		text := fmt.Sprintf("%s cannot be read after %v: %v", subject, w.timeout, err)
+		return &failure{code: exitError, text: text, hint: "'endpoint status' shows which members respond"}
 	}
-	v.g.authorize(q, v.cfg)
-	r, err := httpClient.Do(q)
-	if err != nil {
-		return err
+
+	if more := len(obstacles) - maxExplained; more > 0 {
+		obstacles = append(obstacles[:maxExplained], fmt.Sprintf("and %d more", more))
 	}
-	defer r.Body.Close()
-	if r.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s returned HTTP status %s", url, r.Status)
+	absent := "no instance is registered"
+	if healthy > 0 {
+		absent = "no other instance is registered"
 	}
-	return json.NewDecoder(r.Body).Decode(answer)
+	text := fmt.Sprintf("%s has %d of %s after %v: %s", subject, healthy,
+		phrase.Count(w.count, "healthy instance"), w.timeout, cmp.Or(strings.Join(obstacles, "; "), absent))
+	return &failure{code: exitError, text: text, hint: hint}
 }

@@ -83,7 +83,7 @@ func keepRegistered(ctx context.Context, s service) error {
 				reload(reg, s)
 				l.timeout = reg.Config().Drain.Timeout
 			case cmd != nil:
-				cmd.signal(sig.(syscall.Signal)) //nolint:forcetypeassert // as above
+				l.forward(sig.(syscall.Signal)) //nolint:forcetypeassert // as above
 			case (sig == syscall.SIGHUP && !relay.Nohup) || sig == syscall.SIGQUIT:
 				// there is no command to forward the signal to, so shut down
 				return l.run(ctx, syscall.SIGTERM)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/discovery/probe"
@@ -26,14 +25,13 @@ type readinessPart struct {
 	startup     *systemd.Startup
 	runsCommand bool
 	registrar   *registrar.Registrar
-	ready       atomic.Bool
 }
 
 func (*readinessPart) declare(*schema) {}
 
 func (p *readinessPart) start(ctx context.Context, a *agent) error {
 	p.registrar = a.registrar
-	a.report(func() partStatus { return partStatus{Name: "instance", Unready: p.progress().Reason} })
+	a.report(func() partStatus { return partStatus{Name: "instance", Unready: p.startup.Progress().Reason} })
 	a.spawn(ctx, p.follow)
 	return nil
 }
@@ -51,7 +49,7 @@ func (p *readinessPart) follow(ctx context.Context) error {
 
 // ServeHTTP serves /registered. It gives no details, because it needs no credentials.
 func (p *readinessPart) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
-	if p.progress().Reason != "" {
+	if p.startup.Progress().Reason != "" {
 		const text = "the instance is not registered and healthy yet: see the sidecar's log"
 		http.Error(w, text, http.StatusServiceUnavailable)
 		return
@@ -59,12 +57,8 @@ func (p *readinessPart) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	fmt.Fprintln(w, "ok")
 }
 
-// progress returns what the instance is waiting for, which is nothing once it has been ready.
+// progress returns what the instance is waiting for.
 func (p *readinessPart) progress() systemd.Progress {
-	if p.ready.Load() {
-		return systemd.Progress{}
-	}
-
 	status := p.registrar.Status()
 	if status.Draining {
 		return systemd.Progress{Reason: "stopping"}
@@ -73,7 +67,6 @@ func (p *readinessPart) progress() systemd.Progress {
 		return progress
 	}
 	if status.Ready {
-		p.ready.Store(true)
 		return systemd.Progress{}
 	}
 

@@ -51,6 +51,9 @@ func (s *Startup) Set(p Progress) {
 	}
 }
 
+// Progress returns what was set last.
+func (s *Startup) Progress() Progress { return *s.progress.Load() }
+
 // Report keeps systemd informed until the start is complete or ctx ends.
 func (s *Startup) Report(ctx context.Context, log *slog.Logger) {
 	if !supervised() {
@@ -63,7 +66,7 @@ func (s *Startup) Report(ctx context.Context, log *slog.Logger) {
 	var released bool   // systemd has been told that the unit is ready
 	var since time.Time // the start of the current external wait, or zero
 	for ctx.Err() == nil {
-		p := *s.progress.Load()
+		p := s.Progress()
 		if p == (Progress{}) {
 			send(log, "STATUS=")
 			Notify(log, Ready)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
-	"time"
 
 	"github.com/musterhq/muster/internal/identity/enroll"
 )
@@ -36,16 +35,4 @@ func withSafeRemedy(err error, node string) error {
 		"beside another registrar, use the same --data-dir; "+
 		"otherwise, %s. A token made with --name revokes the name's holder, so use one only if there is none "+
 		"or its data directory is lost", enroll.User(enroll.Agent, node), cause, separate)
-}
-
-// daemonizeTime is how soon after its start a clean exit suggests that the command has daemonized.
-const daemonizeTime = 10 * time.Second
-
-// warnIfDaemonized warns of a server whose command, which has just exited, may have left it running in
-// the background.
-func (s *service) warnIfDaemonized(cmd *child) {
-	if len(s.cfg.Services[0].Ports) > 0 && cmd.exitError() == nil && time.Since(cmd.started) < daemonizeTime {
-		s.logger.Warn("the command exited with 0 soon after its start, which ends the registration; " +
-			"if it daemonizes, keep it in the foreground, as with nginx -g 'daemon off;'")
-	}
 }

@@ -102,7 +102,7 @@ func TestTheReaperLeavesAnExecCheckItsResult(t *testing.T) {
 	s := startServer(t)
 	w := watch(t, s)
 	runs := filepath.Join(t.TempDir(), "runs")
-	p := launch(t, "init", webArgs(s, "--check-interval=100ms", "--check", "exec:echo >> "+runs+"; exit 1",
+	p := launch(t, "registrar", webArgs(s, "--check-interval=100ms", "--check", "exec:echo >> "+runs+"; exit 1",
 		"--fall=1", "--", "sh", "-c", "while :; do (true &); sleep 0.05; done")...)
 	w.await(t, "h1-web=WARNING", waitTimeout)
 

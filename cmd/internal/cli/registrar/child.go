@@ -23,9 +23,8 @@ const reapRetry = 10 * time.Millisecond
 
 // A child is the wrapped command, running in its own process group.
 type child struct {
-	pid     int
-	started time.Time
-	done    chan struct{} // closed after the command has exited and mu.status is set
+	pid  int
+	done chan struct{} // closed after the command has exited and mu.status is set
 
 	mu struct { // its lock prevents sending a signal to a process that was already reaped
 		sync.Mutex
@@ -48,6 +47,7 @@ func startChild(argv, env []string) (*child, error) {
 		return nil, &ExitError{Code: code, Why: fmt.Sprintf("command: %v", err)}
 	}
 	path, argv = systemd.Delegate(path, argv)
+	reaper.Adopt() // a daemon then stays among the descendants
 	terminal := proctree.SaveTerminal()
 	attr := &os.ProcAttr{Env: env, Files: []*os.File{os.Stdin, os.Stdout, os.Stderr}, Sys: proctree.OwnGroup()}
 	p, err := os.StartProcess(path, argv, attr)
@@ -58,13 +58,13 @@ func startChild(argv, env []string) (*child, error) {
 	// The command may hold the terminal, and with "stty tostop", a log line would then suspend this process.
 	signal.Ignore(syscall.SIGTTOU)
 
-	c := &child{pid: p.Pid, started: time.Now(), done: make(chan struct{})}
+	c := &child{pid: p.Pid, done: make(chan struct{})}
 	_ = p.Release() // the reap method waits for the process instead
 	go c.reap(terminal, proctree.CatchSuspensions())
 	return c, nil
 }
 
-// reap follows the command's state, and collects the orphans that this process adopts as PID 1. It
+// reap follows the command's state, and collects the orphans that this process adopts. It
 // runs until this process exits. One goroutine does all of this, so that it never acts on a
 // suspension that it has ended since.
 func (c *child) reap(terminal proctree.Terminal, suspensions <-chan os.Signal) {

@@ -26,13 +26,7 @@ import (
 // TestMain lets the test binary run as muster registrar in a separate process. The registrar reaps
 // all child processes, so it cannot run in the same process as the tests.
 func TestMain(m *testing.M) {
-	switch os.Getenv("MUSTER_TEST_AS") {
-	case "init": // act as PID 1 and adopt orphans
-		if err := adoptOrphans(); err != nil {
-			panic(err)
-		}
-		fallthrough
-	case "registrar":
+	if os.Getenv("MUSTER_TEST_AS") == "registrar" {
 		cmd := Command()
 		cmd.SilenceErrors, cmd.SilenceUsage = true, true
 		cmd.SetArgs(os.Args[1:])

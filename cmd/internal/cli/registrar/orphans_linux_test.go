@@ -3,19 +3,14 @@ package registrar
 import (
 	"testing"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/musterhq/muster/internal/testutil/slot"
 )
-
-// adoptOrphans makes this process the parent of its orphaned descendants, as if it were PID 1.
-func adoptOrphans() error { return unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
 
 func TestOrphansAreReapedAsPID1Must(t *testing.T) {
 	slot.Parallel(t)
 	// The command creates fifty orphans that exit at once. It then looks for zombies among the
 	// registrar's children.
-	p := launch(t, "init", wrap(nil, `
+	p := launch(t, "registrar", wrap(nil, `
 for i in $(seq 50); do (true & ) ; done
 parent=$PPID
 for try in $(seq 100); do

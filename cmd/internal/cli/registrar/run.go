@@ -41,6 +41,7 @@ func runCommand() *cobra.Command {
 		Short: "Register one service for as long as a command runs",
 		Long: `Start a command, register one service for it, forward signals, and deregister the service when the command exits.
 The exit code is that of the command. Without a command, the service stays registered until SIGTERM.
+The command must stay in the foreground; if it daemonizes, the exit code is 1.
 If the command fails and was the service's last instance, 'muster ctl doctor' reports the service as vanished.
 
 SIGTERM and SIGINT drain the instance. After --drain-delay the command gets the signal, and the rest of its process
@@ -54,11 +55,13 @@ has set a TTL, the default delay grows to match it, up to 30s. As PID 1 or under
 only warns about such a TTL, because 'docker stop' kills after 10s.
 
 The registrar can run as PID 1 of a container. A systemd unit needs KillMode=mixed and SuccessExitStatus=143.
-The command reports readiness, feeds the watchdog and gets the unit's sockets. With Type=notify or WatchdogSec,
-the unit therefore also needs NotifyAccess=all.
+With Type=notify, the unit is ready once the instance is registered and its checks pass, and so are /readyz and
+/registered on --metrics-listen. With NotifyAccess=all, the command reports readiness instead. The command gets the
+unit's sockets and feeds its watchdog, so WatchdogSec needs NotifyAccess=all.
 
 The service is STARTING and gets no traffic until all of its checks have passed. A command without a check gets
 traffic once its TCP port listens, or it listens on another, or after at most 60s, and loses it when the port closes.
+It gets none while the registered address refuses connections because the port listens on another, such as 127.0.0.1.
 If the port is only nominal, specify --check exec:true.
 
 In these checks, PORT is a port's name or number, or host:port, and may be omitted for the only port:
@@ -164,7 +167,9 @@ A lone unnamed port is named http if a plain HTTP check requests it.`,
 			"with the command (group), or once the command has exited (mixed)")
 	fs.StringVar(&f.leaseFile, "lease-file", "", "file in which to save the lease ID, so that the lease can be reused after a crash")
 	fs.StringVar(&f.apiUnix, "api-unix", "", "Unix socket on which to accept the command's status updates for ttl checks")
-	fs.StringVar(&f.apiHTTP, "api-http", "", "loopback host:port on which to accept the command's status updates for ttl checks (default a free port, if there is a ttl check)")
+	fs.StringVar(&f.apiHTTP, "api-http", "",
+		"loopback host:port on which any local program may report ttl checks "+
+			"(default a free port, with a secret URL that only the command gets)")
 	help.Group(cmd, help.GettingStarted, "name port worker check endpoints enroll-file")
 	help.Group(cmd, "Service", "addr ns id node tag meta version weight priority")
 	help.Group(cmd, "Health checks", "check-* fall rise early-detection api-*")

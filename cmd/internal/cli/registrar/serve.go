@@ -45,6 +45,7 @@ func keepRegistered(ctx context.Context, s service) error {
 		s.logger.Warn("no services to register; list them under the 'services' key in the configuration file")
 	}
 	var cmd *child
+	var daemon daemonCheck
 	enrolling, stop := signal.NotifyContext(ctx, s.stop.requests()...)
 	defer stop()
 	opened, stopReporting := s.reportStart(enrolling)
@@ -53,6 +54,7 @@ func keepRegistered(ctx context.Context, s service) error {
 		// start the command first, so that the instance gets no traffic if that fails
 		if len(s.command) > 0 {
 			env := withInstances(childEnv(url, s.cfg.API.Unix), claimInstances(enrolling, r, s.command[0]))
+			daemon = newDaemonCheck(s.stop.ports)
 			relay.Spawn(func() { cmd, err = startChild(s.command, env) })
 		}
 		return err
@@ -93,13 +95,16 @@ func keepRegistered(ctx context.Context, s service) error {
 		case <-exited(cmd):
 			stopReporting()
 			s.logger.Info("command ended; deregistering")
-			s.warnIfDaemonized(cmd)
-			cause := removal.Deregistered
+			cause, wasListed := removal.Deregistered, s.cfg.Startup.Progress().Reason == ""
 			if cmd.failed() && !l.isRequested(ctx) {
 				cause = removal.Crashed
 			}
 			defer l.stopOthers()
-			return l.finish(context.WithoutCancel(ctx), cause, l.timeout)
+			err := l.finish(context.WithoutCancel(ctx), cause, l.timeout)
+			if err != nil || !daemon.isPossible() || l.isRequested(ctx) {
+				return err
+			}
+			return daemon.judge(wasListed, s.logger)
 		}
 	}
 }

@@ -43,26 +43,24 @@ func online(t *testing.T) func(script string, flags ...string) []string {
 func TestAStopWaitsForTheProgramBehindAWrapper(t *testing.T) {
 	slot.Parallel(t)
 	sidecar := online(t)
-	for _, as := range []string{"registrar", "init"} {
-		for _, mode := range []string{"auto", "group", "mixed"} {
-			server, finish := slowServer(t, "TERM")
-			// The second job reports whether the sidecar, whose ID is $PPID, outlives the server.
-			witness := `(trap '' TERM; s=$!; echo witness runs; while kill -0 $PPID; do sleep 0.05; done
-				grep -qs ') [^Z]' /proc/$s/stat && echo order wrong || echo order right) & `
-			p := launch(t, as, sidecar(server+witness+"wait", "--kill-mode", mode)...)
-			p.await(t, " runs")
-			p.await(t, " runs")
+	for _, mode := range []string{"auto", "group", "mixed"} {
+		server, finish := slowServer(t, "TERM")
+		// The second job reports whether the sidecar, whose ID is $PPID, outlives the server.
+		witness := `(trap '' TERM; s=$!; echo witness runs; while kill -0 $PPID; do sleep 0.05; done
+			grep -qs ') [^Z]' /proc/$s/stat && echo order wrong || echo order right) & `
+		p := launch(t, "registrar", sidecar(server+witness+"wait", "--kill-mode", mode)...)
+		p.await(t, " runs")
+		p.await(t, " runs")
 
-			p.signal(t, syscall.SIGTERM)
-			p.await(t, "deregistered")
-			p.await(t, "waiting for the command's other processes")
-			finish()
-			if line := p.await(t, "order "); line != "order right" {
-				t.Errorf("%s, %s: the sidecar exited before the server", as, mode)
-			}
-			if code := p.end(t); code != 143 {
-				t.Errorf("%s, %s: got the exit code %d, want the wrapper's 143", as, mode, code)
-			}
+		p.signal(t, syscall.SIGTERM)
+		p.await(t, "deregistered")
+		p.await(t, "waiting for the command's other processes")
+		finish()
+		if line := p.await(t, "order "); line != "order right" {
+			t.Errorf("%s: the sidecar exited before the server", mode)
+		}
+		if code := p.end(t); code != 143 {
+			t.Errorf("%s: got the exit code %d, want the wrapper's 143", mode, code)
 		}
 	}
 }

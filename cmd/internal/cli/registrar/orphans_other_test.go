@@ -1,7 +1,0 @@
-//go:build !linux
-
-package registrar
-
-import "errors"
-
-func adoptOrphans() error { return errors.ErrUnsupported }

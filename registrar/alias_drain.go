@@ -16,7 +16,7 @@ func (r *Registrar) ProvideDrains(isDrained func(context.Context, registry.Ref) 
 
 // isOutOnPurpose reports whether s drains itself or has been drained.
 func (r *Registrar) isOutOnPurpose(ctx context.Context, s *Service) bool {
-	isDrained, ref := r.isDrained.Load(), r.agent.copies.stored(s.Instance.Ref())
+	isDrained, ref := r.isDrained.Load(), r.reconciler.copies.stored(s.Instance.Ref())
 	return s.Instance.State == registry.StateDraining || isDrained != nil && (*isDrained)(ctx, ref)
 }
 

@@ -97,7 +97,8 @@ func (r *Registrar) findCheck(name string) (probe.Key, error) {
 	var found []probe.Key
 	for k := range r.runner.States() {
 		// A program that was written for one copy may name the default ID.
-		if strings.HasSuffix("/"+k.String(), "/"+name) || strings.HasSuffix("/"+r.agent.copies.checkName(k), "/"+name) {
+		if strings.HasSuffix("/"+k.String(), "/"+name) ||
+			strings.HasSuffix("/"+r.reconciler.copies.checkName(k), "/"+name) {
 			found = append(found, k)
 		}
 	}
@@ -127,7 +128,7 @@ type checkStatus struct {
 func (r *Registrar) serveStatus(w http.ResponseWriter) {
 	checks := map[string]checkStatus{}
 	for k, s := range r.Checks() {
-		name := r.agent.copies.checkName(k)
+		name := r.reconciler.copies.checkName(k)
 		checks[name] = checkStatus{s.Status.String(), s.Since, s.Last.String(), s.At, s.Output}
 	}
 	w.Header().Set("Content-Type", "application/json")

@@ -4,45 +4,29 @@ import (
 	"context"
 	"time"
 
-	"github.com/musterhq/muster/internal/identity/enroll"
-	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/pulse"
+	"github.com/musterhq/muster/internal/registry"
 )
 
 // Members answer a renewal with an audit of the lease's keys; see package pulse. While audits show
 // nothing new, the registrar needs no other request.
 
-// withAudit returns the context for a renewal, which stores its audit in into. For
-// `muster agent`, the audit also has the revisions of the host's record and address.
-func (a *agent) withAudit(ctx context.Context, into *pulse.Audit) context.Context {
-	if !a.auditsHost() {
-		return pulse.WithAudit(ctx, into)
-	}
-	return pulse.WithAudit(ctx, into, hostrecord.HostKey(a.owner), hostrecord.AddressKey(a.owner))
-}
-
-func (a *agent) auditsHost() bool { return a.keepLease && enroll.IsNodeName(a.owner) }
-
-// hostRevisions returns what the last audit says about the host's keys.
-func (a *agent) hostRevisions() hostrecord.Revisions {
-	return hostrecord.Revisions{Known: a.audit.Revision != 0 && a.auditsHost(), Record: a.audit.Named[0], Address: a.audit.Named[1]}
-}
-
-// auditMatches reports whether the last audit found exactly the keys of a.stored on the lease.
-func (a *agent) auditMatches() bool {
+// auditMatches reports whether the last audit found exactly the keys of the stored records on the
+// lease.
+func (rc *reconciler) auditMatches() bool {
 	var names pulse.Digest
-	for ref, h := range a.stored {
+	for ref, h := range rc.instances.stored() {
 		names = pulse.Add(names, ref.InstanceKey())
 		if h.health != nil {
 			names = pulse.Add(names, ref.HealthKey())
 		}
 	}
-	return a.audit.Revision != 0 && a.audit.Names == names
+	return rc.lease.audit.Revision != 0 && rc.lease.audit.Names == names
 }
 
-// contents returns the digest of the keys and values in a.stored.
-func (a *agent) contents() (d pulse.Digest) {
-	for ref, h := range a.stored {
+// contents returns the digest of the keys and values of the stored records.
+func (rc *reconciler) contents() (d pulse.Digest) {
+	for ref, h := range rc.instances.stored() {
 		d = pulse.Add(d, ref.InstanceKey(), h.encoded)
 		if h.health != nil {
 			d = pulse.Add(d, ref.HealthKey(), string(h.health.Encode()))
@@ -53,10 +37,55 @@ func (a *agent) contents() (d pulse.Digest) {
 
 // postponeResync postpones the reread if it would find nothing: the keys have the expected values or
 // have not changed since the last one, and nothing depends on other leases. The last audit must
-// match a.stored.
-func (a *agent) postponeResync(now time.Time) {
-	unchanged := a.audit.Newest <= a.readRev && a.readRev <= a.audit.Revision || a.audit.Contents == a.contents()
-	if unchanged && !a.draining && a.shared == 0 && len(a.conflicts)+len(a.rejected)+len(a.stranded) == 0 {
-		a.resyncAt = now.Add(resyncEvery)
+// match the stored records.
+func (rc *reconciler) postponeResync(now time.Time) {
+	audit := rc.lease.audit
+	unchanged := (audit.Newest <= rc.readRev && rc.readRev <= audit.Revision) || audit.Contents == rc.contents()
+	unsettled := len(rc.instances.conflicts()) + len(rc.instances.rejections()) + len(rc.lease.stranded)
+	if unchanged && !rc.lease.draining && rc.lease.shared == 0 && unsettled == 0 {
+		rc.resyncAt = now.Add(resyncEvery)
 	}
+}
+
+// refsOf returns the instances to which the given instance keys and health keys belong.
+func refsOf(keys []string) (refs []registry.Ref) {
+	for _, k := range keys {
+		if kind, ref, err := registry.ParseKey(k); err == nil &&
+			(kind == registry.KindInstance || kind == registry.KindHealth) {
+			refs = append(refs, ref)
+		}
+	}
+	return refs
+}
+
+// verify lists the lease's keys in one call, to detect keys that were deleted or that another
+// registrar has taken over.
+func (rc *reconciler) verify(ctx context.Context) error {
+	keys, err := rc.lease.keys(ctx)
+	if err != nil {
+		return err
+	}
+	have := make(map[string]bool, len(keys))
+	for _, k := range keys {
+		have[k] = true
+	}
+	want := 0
+	for ref, h := range rc.instances.stored() {
+		want++
+		missing := !have[ref.InstanceKey()]
+		if h.health != nil {
+			want++
+			missing = missing || !have[ref.HealthKey()]
+		}
+		if missing {
+			rc.logger.Warn("a registration is missing from the store; rereading all records",
+				"instance", ref.String())
+			rc.synced = false
+			return nil
+		}
+	}
+	if len(refsOf(keys)) != want {
+		rc.synced = false
+	}
+	return nil
 }

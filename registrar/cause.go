@@ -38,49 +38,51 @@ func (r *Registrar) noteFailedStart(source string, s ServiceConfig) {
 }
 
 // noteCrashes deletes the crashes whose instances are gone, and keeps a copy of the others.
-func (a *agent) noteCrashes(crashes map[registry.Ref]crashReport, defs map[registry.Ref]definition, draining bool) {
+func (rc *reconciler) noteCrashes(
+	crashes map[registry.Ref]crashReport, defs map[registry.Ref]definition, draining bool,
+) {
 	for ref, c := range crashes {
 		_, defined := defs[ref]
-		_, held := a.conflicts[ref]
-		h, stored := a.stored[ref]
+		s := rc.instances.get(ref)
+		stored := s.stored != nil
 		// A draining record is that of an earlier run, and its removal would not count as a crash.
-		if (stored && h.state != registry.StateDraining) || draining || held || a.rejected[ref] != nil {
+		if (stored && s.stored.state != registry.StateDraining) || draining || s.conflict != nil || s.rejection != nil {
 			c.unstored = nil
 			crashes[ref] = c
 		}
-		if a.synced && !stored && !defined && c.unstored == nil {
+		if rc.synced && !stored && !defined && c.unstored == nil {
 			delete(crashes, ref)
 		}
 	}
-	a.crashes = maps.Clone(crashes)
+	rc.crashes = maps.Clone(crashes)
 }
 
 // addFailedStarts adds the records that must be stored before they can be removed as crashed.
-func (a *agent) addFailedStarts(desired map[registry.Ref]desiredRecord) {
-	for ref, c := range a.crashes {
+func (rc *reconciler) addFailedStarts(desired map[registry.Ref]desiredRecord) {
+	for ref, c := range rc.crashes {
 		if c.unstored != nil {
 			health := &registry.Health{Status: registry.StatusCritical, Reason: "the program has crashed"}
 			w := desiredRecord{instance: *c.unstored, health: health}
-			w.instance.Epoch = a.epoch
+			w.instance.Epoch = rc.lease.epoch
 			desired[ref] = w
 		}
 	}
 }
 
 // hasStoredFailedStart reports whether one of the instances is stored only in order to be removed.
-func (a *agent) hasStoredFailedStart(refs []registry.Ref) bool {
+func (rc *reconciler) hasStoredFailedStart(refs []registry.Ref) bool {
 	return slices.ContainsFunc(refs, func(ref registry.Ref) bool {
-		return a.crashes[ref].unstored != nil && a.stored[ref].state == registry.StateStarting
+		return rc.crashes[ref].unstored != nil && rc.instances.get(ref).record().state == registry.StateStarting
 	})
 }
 
 // removalCause returns why a stored instance is no longer desired.
-func (a *agent) removalCause(ref registry.Ref, now time.Time) removal.Cause {
+func (rc *reconciler) removalCause(ref registry.Ref, now time.Time) removal.Cause {
 	// A program that is found dead after a reboot has probably ended with its host.
-	if c, ok := a.crashes[ref]; ok && (!c.inherited || !a.rebooted) {
+	if c, ok := rc.crashes[ref]; ok && (!c.inherited || !rc.rebooted) {
 		return removal.Crashed
 	}
-	if at, ok := a.lapses[ref]; ok && !now.Before(at) {
+	if at := rc.instances.get(ref).lapsesAt; !at.IsZero() && !now.Before(at) {
 		return removal.ChecksFailed
 	}
 	return removal.Deregistered
@@ -88,15 +90,15 @@ func (a *agent) removalCause(ref registry.Ref, now time.Time) removal.Cause {
 
 // deregisterWithCause is like deregister, but tells readers why each instance is removed. Accidents
 // come last, because the leader judges a service by its last removal.
-func (a *agent) deregisterWithCause(ctx context.Context, refs []registry.Ref, now time.Time) error {
+func (rc *reconciler) deregisterWithCause(ctx context.Context, refs []registry.Ref, now time.Time) error {
 	byCause := map[removal.Cause][]registry.Ref{}
 	for _, ref := range refs {
-		cause := a.removalCause(ref, now)
+		cause := rc.removalCause(ref, now)
 		byCause[cause] = append(byCause[cause], ref)
 	}
 
 	for _, cause := range slices.Sorted(maps.Keys(byCause)) {
-		if err := a.deregister(ctx, cause, byCause[cause]); err != nil {
+		if err := rc.deregister(ctx, cause, byCause[cause]); err != nil {
 			return err
 		}
 	}

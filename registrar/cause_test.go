@@ -11,7 +11,7 @@ import (
 
 func TestARebootExcusesOnlyTheProgramsThatEndedWithIt(t *testing.T) {
 	before, after := registry.Ref{ID: "before"}, registry.Ref{ID: "after"}
-	a := &agent{rebooted: true, crashes: map[registry.Ref]crashReport{before: {inherited: true}, after: {}}}
+	a := &reconciler{rebooted: true, crashes: map[registry.Ref]crashReport{before: {inherited: true}, after: {}}}
 	for ref, want := range map[registry.Ref]removal.Cause{before: removal.Deregistered, after: removal.Crashed} {
 		if got := a.removalCause(ref, time.Now()); got != want {
 			t.Errorf("%s: got the cause %d, want %d", ref.ID, got, want)

@@ -243,7 +243,7 @@ func TestResolveAddressSpecs(t *testing.T) {
 func TestBackoffIsCappedAndRenewalSpread(t *testing.T) {
 	for n := range 200 {
 		for _, rnd := range []float64{0, 0.5, 0.999} {
-			a := &agent{ttl: time.Minute, random: func() float64 { return rnd }}
+			a := &reconciler{ttl: time.Minute, random: func() float64 { return rnd }}
 			if d := a.backoff(n); d < minBackoff/2 || d > 10*time.Second {
 				t.Fatalf("attempt %d: %v", n, d)
 			}

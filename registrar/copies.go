@@ -16,7 +16,7 @@ import (
 
 // Copies of a service on one host have the same default ID, NODE-NAME. With Options.AppendPorts, all
 // but the first move to NODE-NAME-PORT. Definitions and checks keep the default name, so that a move
-// loses no result or report. The agent sees only the stored names.
+// loses no result or report. The reconciler sees only the stored names.
 //
 // A copy gets its ID back while that ID has a record or an override, such as a drain. Seeing
 // overrides and suspects needs read permission on /muster/v1/. A copy that restarts on the same
@@ -101,14 +101,14 @@ func (c *copyNames) rename(
 
 // moveCopies decides the IDs of the instances that are not stored yet, and reports whether one has
 // moved. It adds what it reads to records, so that the registering transaction fails if that changes.
-func (a *agent) moveCopies(
+func (rc *reconciler) moveCopies(
 	ctx context.Context, desired map[registry.Ref]desiredRecord, records map[registry.Ref]registry.Record,
 ) (changed bool, err error) {
 	for ref, w := range desired {
-		if _, stored := a.stored[ref]; stored || w.copyName.ID == "" {
+		if rc.instances.get(ref).stored != nil || w.copyName.ID == "" {
 			continue
 		}
-		move, err := a.mustMove(ctx, w, records)
+		move, err := rc.mustMove(ctx, w, records)
 		if err != nil {
 			return false, err
 		}
@@ -117,25 +117,28 @@ func (a *agent) moveCopies(
 		}
 
 		moved := map[registry.Ref]registry.Ref{ref: w.copyName}
-		maps.Copy(moved, a.copies.all())
-		a.copies.moved.Store(&moved)
-		a.trackers[w.copyName], changed = a.trackers[ref], true
-		delete(a.conflicts, ref)
-		a.logger.Info("this copy of the service has its port in its ID", "instance", w.copyName.String())
+		maps.Copy(moved, rc.copies.all())
+		rc.copies.moved.Store(&moved)
+		s := rc.instances.edit(ref)
+		rc.instances.edit(w.copyName).tracker = s.tracker
+		s.conflict, changed = nil, true
+		rc.logger.Info("this copy of the service has its port in its ID", "instance", w.copyName.String())
 	}
 	return changed, nil
 }
 
 // mustMove reports whether an instance that is not stored under its default ID belongs under
 // w.copyName. What the registrar may not read counts as absent.
-func (a *agent) mustMove(ctx context.Context, w desiredRecord, records map[registry.Ref]registry.Record) (bool, error) {
-	if _, adopted := a.stored[w.copyName]; adopted {
+func (rc *reconciler) mustMove(
+	ctx context.Context, w desiredRecord, records map[registry.Ref]registry.Record,
+) (bool, error) {
+	if rc.instances.get(w.copyName).stored != nil { // adopted with the lease
 		return true, nil
 	}
 	for _, ref := range []registry.Ref{w.instance.Ref(), w.copyName} {
 		delete(records, ref)
-		err := a.call(ctx, func(ctx context.Context) error {
-			found, err := a.store.Fetch(ctx, ref)
+		err := rc.lease.call(ctx, func(ctx context.Context) error {
+			found, err := rc.store.Fetch(ctx, ref)
 			maps.Copy(records, found)
 			return err
 		})
@@ -146,22 +149,23 @@ func (a *agent) mustMove(ctx context.Context, w desiredRecord, records map[regis
 
 	first, own := records[w.instance.Ref()], records[w.copyName]
 	isCopy := registry.IsCopy(&first.Instance, &w.instance)
+	ownLease := first.Lease == rc.lease.id || slices.Contains(rc.lease.stranded, first.Lease)
 	switch {
-	case first.Instance.Owner == a.owner && !isCopy, first.Lease == a.lease, slices.Contains(a.stranded, first.Lease):
+	case first.Instance.Owner == rc.lease.owner && !isCopy, ownLease:
 		return false, nil // a restart takes over
 	case own.Rev != 0 && !registry.IsCopy(&own.Instance, &w.instance):
 		return true, nil
 	}
-	if overridden, err := a.exists(ctx, w.copyName.OverrideKey()); overridden || err != nil || !isCopy {
+	if overridden, err := rc.exists(ctx, w.copyName.OverrideKey()); overridden || err != nil || !isCopy {
 		return overridden, err
 	}
 
 	// Only the record of a dead predecessor may be replaced.
-	if first.Lease == 0 || first.Instance.Owner != a.owner || first.Instance.Epoch > a.epoch {
+	if first.Lease == 0 || !rc.isOwn(&first.Instance) {
 		return true, nil
 	}
-	suspect, err := a.exists(ctx, registry.SuspectMark+keyspace.FormatLease(first.Lease))
-	return !suspect && !a.missedRenewal(ctx, first.Lease), err
+	suspect, err := rc.exists(ctx, registry.SuspectMark+keyspace.FormatLease(first.Lease))
+	return !suspect && !rc.lease.missedRenewal(ctx, first.Lease), err
 }
 
 // A keyReader is a Store that can tell whether a key exists.
@@ -170,9 +174,9 @@ type keyReader interface {
 }
 
 // exists reports whether a key exists and the registrar may read it.
-func (a *agent) exists(ctx context.Context, key string) (found bool, err error) {
-	if reader, ok := a.store.(keyReader); ok {
-		err = a.call(ctx, func(ctx context.Context) (err error) {
+func (rc *reconciler) exists(ctx context.Context, key string) (found bool, err error) {
+	if reader, ok := rc.store.(keyReader); ok {
+		err = rc.lease.call(ctx, func(ctx context.Context) (err error) {
 			found, err = reader.Exists(ctx, key)
 			return err
 		})
@@ -188,14 +192,14 @@ func (a *agent) exists(ctx context.Context, key string) (found bool, err error) 
 // or ctx ends first, it returns both names that such an instance may get. Call it at most once, while
 // the batch of Options.OnBatch is open.
 func (r *Registrar) Claim(ctx context.Context) []registry.Ref {
-	c := r.agent.copies
+	c := r.reconciler.copies
 	possible := r.possibleNames(func(registry.Ref) bool { return false })
 	if len(possible) == len(r.definitions()) {
 		return possible
 	}
 
 	c.claiming.Store(true)
-	r.wakeAgent()
+	r.wakeReconciler()
 	select {
 	case names := <-c.claimed:
 		return names
@@ -204,14 +208,13 @@ func (r *Registrar) Claim(ctx context.Context) []registry.Ref {
 	}
 }
 
-// answerClaim sends Claim its result. Only the agent's goroutine may call it.
+// answerClaim sends Claim its result. Only the reconciler's goroutine may call it.
 func (r *Registrar) answerClaim() {
-	a := r.agent
-	if len(a.copies.claimed) == 0 && r.starting() {
-		a.copies.claimed <- r.possibleNames(func(ref registry.Ref) bool {
-			_, stored := a.stored[ref]
-			_, awaited := a.conflicts[ref]
-			return stored || awaited
+	rc := r.reconciler
+	if len(rc.copies.claimed) == 0 && r.starting() {
+		rc.copies.claimed <- r.possibleNames(func(ref registry.Ref) bool {
+			s := rc.instances.get(ref)
+			return s.stored != nil || s.conflict != nil
 		})
 	}
 }
@@ -219,7 +222,7 @@ func (r *Registrar) answerClaim() {
 // possibleNames returns the names that the instances may have in the store. The function keeps says
 // whether an instance is known to keep its default ID.
 func (r *Registrar) possibleNames(keeps func(registry.Ref) bool) (names []registry.Ref) {
-	c, defs := r.agent.copies, r.definitions()
+	c, defs := r.reconciler.copies, r.definitions()
 	for _, ref := range sortedRefs(defs) {
 		name := c.stored(ref)
 		names = append(names, name)

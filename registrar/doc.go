@@ -28,6 +28,15 @@
 // backoff of at most a third of the TTL. No lease is granted until there is a service, except
 // in `muster agent` (host.go).
 //
+// That goroutine's state has three parts:
+//
+//   - The reconciler decides what to read and write, and when (reconciler.go).
+//   - Its leaseHolder obtains and renews the lease, and writes the lease file (lease.go). It does
+//     not refer to the reconciler. It returns an event when a lease is granted, adopted, lost,
+//     shared or replaced, and the reconciler applies that to the instances (transition.go).
+//   - Its instanceTable has one entry for each instance, which ends once nothing is left to
+//     remember about the instance (instances.go).
+//
 // An instance with checks is STARTING until all of them have passed once; its health record gives
 // the reason. It becomes CRITICAL instead if a check is stuck (see probe.State). Health is written
 // when a status changes, at most once per second.

@@ -37,14 +37,14 @@ func (r *Registrar) Drain(ctx context.Context) error {
 	drained, hadInstances := r.mu.drained, len(r.mu.status.Registered) > 0
 	idle := r.mu.spare && len(r.mu.defs) == 0
 	r.mu.Unlock()
-	r.wakeAgent()
+	r.wakeReconciler()
 	if idle {
 		return nil // do not wait for a renewal of the spare lease, which an outage would delay
 	}
 	if err := r.awaitDrained(ctx, drained, timeout); err != nil {
 		return err
 	}
-	if !hadInstances && len(r.Status().Registered) == 0 && !r.agent.removedEarlier.Swap(false) {
+	if !hadInstances && len(r.Status().Registered) == 0 && !r.reconciler.removedEarlier.Swap(false) {
 		return nil // no delay is needed, because no instance was receiving traffic
 	}
 	if !retry.Sleep(ctx, delay) {
@@ -58,7 +58,7 @@ func (r *Registrar) Undrain() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.draining, r.mu.away = false, false
-	r.wakeAgent()
+	r.wakeReconciler()
 }
 
 // awaitDrained waits until the drain is stored, the timeout passes or the store stops responding.
@@ -68,7 +68,7 @@ func (r *Registrar) awaitDrained(ctx context.Context, drained <-chan struct{}, t
 	defer cancel()
 	for {
 		remaining := time.Until(began.Add(storeTimeout))
-		if lastContact := time.Unix(0, r.agent.lastContact.Load()); lastContact.After(began) {
+		if lastContact := time.Unix(0, r.reconciler.lease.lastContact.Load()); lastContact.After(began) {
 			remaining = time.Until(lastContact.Add(storeTimeout))
 		}
 		if remaining <= 0 {

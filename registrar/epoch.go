@@ -8,22 +8,22 @@ import "github.com/musterhq/muster/internal/registry"
 // One record still gets this process's epoch. It tells a running predecessor, or the original of a
 // cloned host, that its lease was adopted. Only `muster agent` keeps epochs, because its host record
 // tells the leader which process holds the lease.
-func (a *agent) keepEpochs(desired map[registry.Ref]desiredRecord) {
-	if !a.keepLease || !a.inherited {
+func (rc *reconciler) keepEpochs(desired map[registry.Ref]desiredRecord) {
+	if !rc.lease.keepLease || !rc.lease.inherited {
 		return
 	}
-	announced := false
-	for _, h := range a.stored {
-		announced = announced || h.epoch == a.epoch
+	stored, announced := rc.instances.stored(), false
+	for _, h := range stored {
+		announced = announced || h.epoch == rc.lease.epoch
 	}
-	for _, ref := range sortedRefs(a.stored) {
-		h := a.stored[ref]
+	for _, ref := range sortedRefs(stored) {
+		h := stored[ref]
 		w, ok := desired[ref]
-		if !ok || w.pending || w.instance.Epoch != a.epoch || h.epoch >= a.epoch {
+		if !ok || w.pending || w.instance.Epoch != rc.lease.epoch || h.epoch >= rc.lease.epoch {
 			continue
 		}
 		if !announced {
-			announced = a.rejected[ref] == nil
+			announced = rc.instances.get(ref).rejection == nil
 			continue
 		}
 		w.instance.Epoch = h.epoch

@@ -2,11 +2,9 @@ package registrar
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
-	"github.com/musterhq/muster/sdk"
 )
 
 // This file serves `muster agent`, whose host record names the registrar's lease. For the agent,
@@ -15,52 +13,39 @@ import (
 // process, and a failure to renew it is not an error.
 
 // updateSpare decides whether the lease is spare, given whether any instance is desired.
-func (a *agent) updateSpare(wanted bool) {
+func (rc *reconciler) updateSpare(wanted bool) {
 	switch {
-	case a.spare && wanted:
-		a.spare, a.synced = false, false
-		a.failures, a.retryAt = 0, time.Time{}
-		if a.file.unverified != nil {
-			a.dropLease() // try to reclaim the previous process's lease first
-		} else if a.lease != 0 {
-			// before the first key is written, so that a restarted registrar finds every key
-			a.save()
-		}
-	case a.keepLease && a.lease == 0 && !wanted:
-		a.spare = true
+	case rc.lease.spare && wanted:
+		rc.synced, rc.failures, rc.retryAt = false, 0, time.Time{}
+		rc.handle(rc.lease.endSpare())
+	case !wanted:
+		rc.lease.beginSpare()
 	}
 }
 
 // holdSpare grants or renews the spare lease if that is due, and returns when it is next due.
-func (a *agent) holdSpare(ctx context.Context, now func() time.Time) time.Time {
-	if a.retryAt.After(now()) {
-		return a.retryAt
+func (rc *reconciler) holdSpare(ctx context.Context, now func() time.Time) time.Time {
+	if rc.retryAt.After(now()) {
+		return rc.retryAt
 	}
-	var err error
-	if a.lease != 0 && !now().Before(a.renewAt) {
-		err = a.renew(ctx, now, nil)
-	}
-	if errors.Is(err, sdk.ErrLeaseNotFound) || errors.Is(err, errNewHistory) || errors.Is(err, errLeaseDenied) {
-		a.dropLease()
-	}
-	if a.lease == 0 {
-		err = a.grant(ctx, now)
-	}
+
+	event, err := rc.lease.keepSpare(ctx, now)
+	rc.handle(event)
 	if err != nil {
-		a.failures++
-		a.retryAt = now().Add(a.backoff(a.failures))
-		return a.retryAt
+		rc.failures++
+		rc.retryAt = now().Add(rc.backoff(rc.failures))
+		return rc.retryAt
 	}
-	a.failures = 0
-	return a.renewAt
+	rc.failures = 0
+	return rc.lease.renewAt
 }
 
 // publishLease passes the lease and the host's address to the agent.
 func (r *Registrar) publishLease() {
-	a := r.agent
-	failing := a.failures > 0 && !time.Now().Before(a.renewAt)
+	h, failures := r.reconciler.lease, r.reconciler.failures
+	failing := failures > 0 && h.isDue(time.Now())
 	if r.onHeld != nil && !failing {
-		r.onHeld(a.lease)
+		r.onHeld(h.id)
 	}
 	if r.observe == nil {
 		return
@@ -72,7 +57,7 @@ func (r *Registrar) publishLease() {
 		r.hostAddr, r.hostSpec = spec, spec
 	case r.resolved[spec] != "":
 		r.hostAddr, r.hostSpec = r.resolved[spec], spec
-	case a.lease != 0 && a.failures == 0 && (spec != r.hostSpec || time.Since(r.hostAddrAt) > addressAge):
+	case h.id != 0 && failures == 0 && (spec != r.hostSpec || time.Since(r.hostAddrAt) > addressAge):
 		// Resolving may call the store, so it is tried only while the store responds.
 		// On error the previous address is kept, as it is for services.
 		if addr, err := r.resolver.resolve(spec); err == nil {
@@ -80,9 +65,9 @@ func (r *Registrar) publishLease() {
 		}
 	}
 	r.observe(hostrecord.Lease{
-		ID: a.lease, Renewals: a.renewals, Failing: failing, Addr: r.hostAddr,
-		Draining: a.draining, Epoch: a.epoch, FormerNode: r.file.former.Owner, FormerID: r.file.former.id(),
-		Revisions: a.hostRevisions(), NodeChanges: r.nodeChanges.Load(),
-		Copied: r.file.copied, History: a.history.String(),
+		ID: h.id, Renewals: h.renewals, Failing: failing, Addr: r.hostAddr,
+		Draining: h.draining, Epoch: h.epoch, FormerNode: h.file.former.Owner, FormerID: h.file.former.id(),
+		Revisions: h.hostRevisions(), NodeChanges: r.nodeChanges.Load(),
+		Copied: h.file.copied, History: h.history.String(),
 	})
 }

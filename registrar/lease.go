@@ -1,20 +1,82 @@
 package registrar
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
+	"log/slog"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/internal/identity/historyid"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/protocol/pulse"
-	"github.com/musterhq/muster/internal/protocol/removal"
-	"github.com/musterhq/muster/internal/registry"
-	"github.com/musterhq/muster/internal/registry/linkstate"
 	"github.com/musterhq/muster/sdk"
+)
+
+// A leaseHolder obtains the registrar's lease, renews it, and records it in the lease file. It
+// keeps no state about instances. A method that changes the lease returns a leaseEvent, from which
+// the reconciler learns what became of them.
+//
+// The reconciler reads the holder's fields, and changes them only through its methods. Except for
+// lastContact, a leaseHolder is used only by the reconciler's goroutine.
+type leaseHolder struct {
+	store  Store
+	file   *leaseFile
+	logger *slog.Logger
+	random func() float64
+	ttl    time.Duration
+	// key, if set, names the enrolled host's current key.
+	key       func() string
+	keepLease bool // hold a lease even without services; see host.go
+
+	name  string // the configured node name
+	owner string // the owner of this registrar's records; see findHostAgent
+	epoch uint64
+
+	id         int64         // 0 if there is no lease
+	grantedTTL time.Duration // the TTL that the store granted
+	history    historyid.ID  // the cluster's history ID when the lease was granted
+	leaseKey   string        // the result of key when the lease was granted or adopted
+	inherited  bool          // the lease comes from the lease file
+	spare      bool          // the lease, if there is one, has never had keys
+
+	renewAt     time.Time
+	renewal     *renewal     // the renewal whose result has not been applied, or nil
+	renewals    int          // counts grants and renewals
+	audit       pulse.Audit  // the result of the last renewal
+	lastContact atomic.Int64 // when the store last responded, in Unix nanoseconds
+
+	// stranded lists old leases that the holder has replaced but could not revoke. Their instances
+	// may still get traffic, so a drain waits for those leases to end.
+	stranded []int64
+	// shared is the ID of a lease that the holder stopped using, because a clone of this host also
+	// uses that lease. It is reset to 0 once the lease has ended.
+	shared int64
+
+	draining bool  // whether the lease file records a drain
+	stopped  bool  // the registrar has stopped, and leaves its lease behind
+	saveErr  error // result of the last write of the lease file
+}
+
+// A leaseEvent says how the lease has changed. The zero value means that it has not.
+type leaseEvent struct {
+	change leaseChange
+	// former is the previous lease, if instances may remain on it that this registrar must remove.
+	former int64
+}
+
+type leaseChange uint8
+
+const (
+	leaseUnchanged leaseChange = iota
+	leaseGranted               // there is a new, empty lease
+	leaseAdopted               // an earlier process's lease was taken over, with its keys
+	leaseLost                  // there is no lease any more
+	leaseShared                // like leaseLost, but a clone of this host keeps the lease and its keys
+	leaseReplaced              // like leaseGranted, but the former lease still exists
 )
 
 // A restarted registrar takes a new lease if lease.ttl or node.name changed, the lease file was
@@ -33,286 +95,227 @@ var (
 	errLeaseDenied = errors.New("this user no longer has write permission for the lease, or for a key attached to it")
 )
 
-// formerLease is a lease that the agent has replaced and has yet to clean up.
-type formerLease struct {
-	id   int64
-	refs []registry.Ref // the instances known to be attached to the lease
-	// revoke says whether to revoke the lease. It is false if the cluster was restored or replaced
-	// after the lease was granted, because the lease ID may now belong to another client.
-	revoke bool
+// grant obtains a new, empty lease.
+func (h *leaseHolder) grant(ctx context.Context, now time.Time) (leaseEvent, error) {
+	var l sdk.Lease
+	err := h.call(ctx, func(ctx context.Context) (err error) {
+		l, err = h.store.Grant(ctx, h.ttl)
+		return err
+	})
+	if errors.Is(err, sdk.ErrNoSpace) {
+		return leaseEvent{}, fmt.Errorf("no lease: %w: %s", err, noSpaceRemedy)
+	}
+	if err != nil {
+		return leaseEvent{}, err
+	}
+
+	h.id, h.grantedTTL, h.history, h.inherited = l.ID, l.TTL, h.storeHistory(), false
+	h.leaseKey, h.audit = h.currentKey(), pulse.Audit{}
+	if !h.spare { // otherwise the previous process's lease may still be reclaimed
+		h.file.unverified = nil
+	}
+	h.renewAt = now.Add(renewAfter(l.TTL, h.random()))
+	h.renewals++
+
+	// Save the lease ID before the first write, so that a restarted registrar finds every key.
+	h.save()
+	h.logger.Info("lease granted", "lease", keyspace.FormatLease(l.ID), "ttl", l.TTL)
+	return leaseEvent{change: leaseGranted}, nil
 }
 
-// adoptLease takes over the lease named in the lease file. The agent tries to renew that lease
-// before it requests a new one.
-func (a *agent) adoptLease(m leaseState) {
-	if id := m.id(); id != 0 {
-		a.lease, a.grantedTTL, a.history, a.inherited = id, a.ttl, m.History, true
-		a.spare, a.renewAt, a.leaseKey = false, time.Time{}, a.currentKey()
-		for lease := range strings.FieldsSeq(m.Stranded) {
-			if id := (leaseState{Lease: lease}).id(); id != 0 {
-				a.stranded = append(a.stranded, id)
-			}
+// adopt takes over the lease that m names, if there is one. That lease is due for renewal at once.
+func (h *leaseHolder) adopt(m leaseState) leaseEvent {
+	if m.id() == 0 {
+		return leaseEvent{}
+	}
+
+	h.id, h.grantedTTL, h.history, h.inherited = m.id(), h.ttl, m.History, true
+	h.spare, h.renewAt, h.leaseKey = false, time.Time{}, h.currentKey()
+	for lease := range strings.FieldsSeq(m.Stranded) {
+		if id := (leaseState{Lease: lease}).id(); id != 0 {
+			h.stranded = append(h.stranded, id)
 		}
-		a.save() // write this process's epoch to the lease file
+	}
+	h.save() // write this process's epoch to the lease file
+	return leaseEvent{change: leaseAdopted}
+}
+
+// adoptVerified takes over a lease that has proved to belong to the unverified lease file.
+func (h *leaseHolder) adoptVerified(id int64) leaseEvent {
+	h.logger.Info("reclaimed the previous process's lease", "lease", keyspace.FormatLease(id))
+	m := h.file.unverified
+	h.file.unverified = nil
+	return h.adopt(leaseState{Lease: hex(id), History: m.History, Stranded: m.Stranded})
+}
+
+// replace obtains a new lease. The old one counts as stranded until it is known to have ended. If
+// the grant fails, the holder keeps the old lease.
+func (h *leaseHolder) replace(ctx context.Context, now time.Time) (leaseEvent, error) {
+	old := h.id
+	if _, err := h.grant(ctx, now); err != nil {
+		return leaseEvent{}, err
+	}
+
+	h.stranded = append(h.stranded, old)
+	h.save()
+	return leaseEvent{change: leaseReplaced, former: old}, nil
+}
+
+// drop forgets the lease, without revoking it.
+func (h *leaseHolder) drop() leaseEvent {
+	h.id = 0
+	return leaseEvent{change: leaseLost}
+}
+
+// dropIfUnusable drops the lease if err shows that it has ended, or is no longer this registrar's
+// alone.
+func (h *leaseHolder) dropIfUnusable(err error) (e leaseEvent) {
+	switch {
+	case errors.Is(err, errNewHistory):
+		h.logger.Warn("registering under a new lease", "reason", err)
+		e = leaseEvent{change: leaseLost, former: h.id}
+		h.id, h.stranded = 0, nil
+	case errors.Is(err, errLeaseShared):
+		h.logger.Error("registering under a new lease", "reason", sharedProblem(h.owner))
+		e = leaseEvent{change: leaseShared}
+		h.id, h.shared = 0, h.id
+	case errors.Is(err, sdk.ErrLeaseNotFound):
+		h.logger.Warn("lease is gone; registering again", "lease", keyspace.FormatLease(h.id))
+		e = h.drop()
+	}
+	return e
+}
+
+// revoke ends the lease. If it fails, the holder keeps the lease.
+func (h *leaseHolder) revoke(ctx context.Context) (leaseEvent, error) {
+	err := h.store.Revoke(ctx, h.id)
+	if err != nil && !errors.Is(err, sdk.ErrLeaseNotFound) && !h.isRefusedAndEmpty(ctx, h.id, err) {
+		return leaseEvent{}, err
+	}
+	return h.drop(), nil
+}
+
+// beginSpare makes the next lease a spare one, if there is no lease and keepLease is set.
+func (h *leaseHolder) beginSpare() {
+	if h.keepLease && h.id == 0 {
+		h.spare = true
 	}
 }
 
+// keepSpare grants or renews the spare lease if that is due. It may return an event with an error.
+func (h *leaseHolder) keepSpare(ctx context.Context, now func() time.Time) (e leaseEvent, err error) {
+	if h.id != 0 && h.isDue(now()) {
+		err = h.renew(ctx, now())
+	}
+	if errors.Is(err, sdk.ErrLeaseNotFound) || errors.Is(err, errNewHistory) || errors.Is(err, errLeaseDenied) {
+		e = h.drop()
+	}
+	if h.id != 0 {
+		return e, err
+	}
+
+	granted, err := h.grant(ctx, now())
+	return cmp.Or(granted, e), err
+}
+
+// endSpare prepares the spare lease for its first key.
+func (h *leaseHolder) endSpare() leaseEvent {
+	h.spare = false
+	if h.file.unverified != nil {
+		return h.drop() // try to reclaim the previous process's lease first
+	}
+	if h.id != 0 {
+		h.save() // before the first key is written, so that a restarted registrar finds every key
+	}
+	return leaseEvent{}
+}
+
+// inUse reports whether there is a lease that may have keys.
+func (h *leaseHolder) inUse() bool { return h.id != 0 && !h.spare }
+
 // storeHistory returns the history ID that the store's client is bound to, if it is known.
-func (a *agent) storeHistory() historyid.ID {
-	id, _ := historyid.Parse(a.store.History()) // an invalid ID counts as unknown
+func (h *leaseHolder) storeHistory() historyid.ID {
+	id, _ := historyid.Parse(h.store.History()) // an invalid ID counts as unknown
 	return id
 }
 
 // historyChanged reports whether the cluster was restored or replaced after the lease was granted.
-func (a *agent) historyChanged() bool { return a.lease != 0 && a.history.Conflicts(a.storeHistory()) }
-
-// ensureLease obtains a lease if there is none, or renews the lease if a renewal is due. For
-// meanwhile, see renew.
-func (a *agent) ensureLease(ctx context.Context, now func() time.Time, meanwhile func()) error {
-	if a.lease == 0 {
-		return a.grant(ctx, now)
-	}
-	if now().Before(a.renewAt) {
-		return nil
-	}
-	if err := a.renew(ctx, now, meanwhile); err != nil {
-		return err
-	}
-	if current := a.storeHistory(); !a.history.Known() && current.Known() {
-		a.history = current
-		a.save()
-	} else if a.saveErr != nil {
-		a.save()
-	}
-	if !a.synced {
-		return nil // there is no need to verify the keys: all records are about to be read
-	}
-	if a.auditMatches() {
-		a.postponeResync(now())
-		return nil
-	}
-	return a.verify(ctx)
+func (h *leaseHolder) historyChanged() bool {
+	return h.id != 0 && h.history.Conflicts(h.storeHistory())
 }
-
-// grant obtains a new, empty lease.
-func (a *agent) grant(ctx context.Context, now func() time.Time) error {
-	var l sdk.Lease
-	sent := now()
-	err := a.call(ctx, func(ctx context.Context) (err error) {
-		l, err = a.store.Grant(ctx, a.ttl)
-		return err
-	})
-	if errors.Is(err, sdk.ErrNoSpace) {
-		return fmt.Errorf("no lease: %w: %s", err, noSpaceRemedy)
-	}
-	if err != nil {
-		return err
-	}
-	a.lease, a.grantedTTL, a.history, a.inherited = l.ID, l.TTL, a.storeHistory(), false
-	a.leaseKey, a.audit, a.readRev = a.currentKey(), pulse.Audit{}, 0
-	a.stored, a.synced = map[registry.Ref]storedRecord{}, false
-	if !a.spare { // otherwise the previous process's lease may still be reclaimed
-		a.file.unverified = nil
-	}
-	a.renewAt = sent.Add(renewAfter(l.TTL, a.random()))
-	a.renewals++
-	a.retryRejected()
-	// Save the lease ID before the first write, so that a restarted registrar finds every key.
-	a.save()
-	a.logger.Info("lease granted", "lease", keyspace.FormatLease(l.ID), "ttl", l.TTL)
-	return nil
-}
-
-// leaseKeys returns the keys that the lease holds.
-func (a *agent) leaseKeys(ctx context.Context) ([]string, error) {
-	keys, err := a.keysOf(ctx, a.lease)
-	if errors.Is(err, sdk.ErrPermissionDenied) {
-		return nil, errLeaseDenied
-	}
-	return keys, err
-}
-
-func (a *agent) keysOf(ctx context.Context, lease int64) (keys []string, err error) {
-	err = a.call(ctx, func(ctx context.Context) (err error) {
-		keys, err = a.store.Keys(ctx, lease)
-		return err
-	})
-	return keys, err
-}
-
-// refsOf returns the instances to which the given instance keys and health keys belong.
-func refsOf(keys []string) (refs []registry.Ref) {
-	for _, k := range keys {
-		if kind, ref, err := registry.ParseKey(k); err == nil &&
-			(kind == registry.KindInstance || kind == registry.KindHealth) {
-			refs = append(refs, ref)
-		}
-	}
-	return refs
-}
-
-// verify lists the lease's keys in one call, to detect keys that were deleted or that another
-// registrar has taken over.
-func (a *agent) verify(ctx context.Context) error {
-	keys, err := a.leaseKeys(ctx)
-	if err != nil {
-		return err
-	}
-	have := make(map[string]bool, len(keys))
-	for _, k := range keys {
-		have[k] = true
-	}
-	want := 0
-	for ref, h := range a.stored {
-		want++
-		missing := !have[ref.InstanceKey()]
-		if h.health != nil {
-			want++
-			missing = missing || !have[ref.HealthKey()]
-		}
-		if missing {
-			a.logger.Warn("a registration is missing from the store; rereading all records", "instance", ref.String())
-			a.synced = false
-			return nil
-		}
-	}
-	if len(refsOf(keys)) != want {
-		a.synced = false
-	}
-	return nil
-}
-
-// dropLease forgets the lease, so that ensureLease grants a new one.
-func (a *agent) dropLease() { a.lease, a.stored = 0, map[registry.Ref]storedRecord{} }
 
 // hasOldTTL reports whether the lease was adopted from a process with another TTL setting.
-func (a *agent) hasOldTTL() bool { return a.inherited && (a.grantedTTL-a.ttl).Abs() >= time.Second }
+func (h *leaseHolder) hasOldTTL() bool {
+	return h.inherited && (h.grantedTTL-h.ttl).Abs() >= time.Second
+}
 
 // hasOldKey reports whether the host has enrolled again since it obtained the lease.
-func (a *agent) hasOldKey() bool { return a.leaseKey != a.currentKey() }
+func (h *leaseHolder) hasOldKey() bool { return h.leaseKey != h.currentKey() }
 
-func (a *agent) currentKey() string {
-	if a.key == nil {
+func (h *leaseHolder) currentKey() string {
+	if h.key == nil {
 		return ""
 	}
-	return a.key()
+	return h.key()
 }
 
-// replaceLease obtains a new lease. It moves only those instances to the new lease whose desired
-// state is not known yet. The method reconcile moves the others later. If the grant fails, the
-// agent keeps the old lease.
-func (a *agent) replaceLease(ctx context.Context, desired map[registry.Ref]desiredRecord, now func() time.Time) error {
-	old, stored := a.lease, a.stored
-	if err := a.grant(ctx, now); err != nil {
-		return err
-	}
-	a.former = formerLease{id: old, refs: sortedRefs(stored), revoke: true}
-	a.stranded = append(a.stranded, old)
-	a.save()
-	for _, ref := range a.former.refs {
-		in, err := registry.DecodeInstance(ref, []byte(stored[ref].encoded))
-		if err != nil || !desired[ref].pending {
-			continue
-		}
-		err = a.call(ctx, func(ctx context.Context) error {
-			_, err := a.store.Register(ctx, a.lease, registry.Registration{Instance: in, Health: stored[ref].health})
-			return err
-		})
-		if _, err = registry.Conflicts(err); err != nil && !isRejection(err) {
-			return err
-		}
-	}
-	return nil
+// setOwner changes the owner of the records. The lease file keeps the configured name.
+func (h *leaseHolder) setOwner(owner string) { h.owner = owner }
+
+// setDraining writes the lease file with the given state of the drain.
+func (h *leaseHolder) setDraining(draining bool) {
+	h.draining = draining
+	h.save()
 }
 
-// retireFormer removes the instances that are attached to the replaced lease and are no longer
-// desired. On error they are left to expire.
-func (a *agent) retireFormer(ctx context.Context, desired map[registry.Ref]desiredRecord) {
-	former := a.former
-	a.former = (formerLease{})
-	if former.id == 0 || former.id == a.lease {
-		return
+// noteStopped records in the lease file that the registrar leaves its lease behind.
+func (h *leaseHolder) noteStopped() {
+	if h.inUse() {
+		h.stopped = true
+		h.save()
 	}
-	if former.revoke {
-		// Deregister first, because a revocation alone would look like a crash.
-		removed := slices.DeleteFunc(slices.Clone(former.refs), func(ref registry.Ref) bool {
-			_, wanted := desired[ref]
-			return wanted
-		})
-		if len(removed) > 0 {
-			_ = a.callBatch(ctx, len(removed), func(ctx context.Context) error {
-				return a.store.Deregister(ctx, removal.Deregistered, former.id, removed...)
-			})
-		}
-	}
-	if former.revoke && a.call(ctx, func(ctx context.Context) error { return a.store.Revoke(ctx, former.id) }) == nil {
-		return
-	}
-	keys, _ := a.keysOf(ctx, former.id)
-	unwanted := map[registry.Ref]bool{}
-	for _, ref := range slices.Concat(former.refs, refsOf(keys)) {
-		if _, wanted := desired[ref]; !wanted {
-			unwanted[ref] = true
-		}
-	}
-	_ = a.callBatch(ctx, 50*min(len(unwanted), 10), func(ctx context.Context) error {
-		for ref := range unwanted {
-			records, _ := a.store.Fetch(ctx, ref)
-			if in := records[ref].Instance; in.Owner == a.owner && in.Epoch <= a.epoch && !a.awaits(in.Source) {
-				_ = a.store.Deregister(ctx, removal.Deregistered, former.id, ref)
-			}
-		}
-		return nil
-	})
 }
 
-// leave deregisters all instances and revokes the lease. If it fails, the lease is left to expire.
-func (a *agent) leave(ctx context.Context, cause removal.Cause) error {
-	a.draining = false
-	if a.lease == 0 || a.spare || a.historyChanged() {
-		a.dropLease()
-		a.save()
-		return nil
+// clearCopied records in the lease file that this machine is no clone, or has replaced its
+// original.
+func (h *leaseHolder) clearCopied() {
+	h.file.copied = false
+	h.save()
+}
+
+// updateFile adds the cluster's history ID to the lease file, if it was unknown at the grant.
+// Otherwise it retries a failed write of the file.
+func (h *leaseHolder) updateFile() {
+	if current := h.storeHistory(); !h.history.Known() && current.Known() {
+		h.history = current
+		h.save()
+	} else {
+		h.retrySave()
 	}
-	defer a.save()
-	refs := sortedRefs(a.stored)
-	if !a.synced {
-		if keys, err := a.store.Keys(ctx, a.lease); err == nil {
-			refs = refsOf(slices.DeleteFunc(keys, func(key string) bool { return !strings.HasPrefix(key, linkstate.Instances) }))
-		}
+}
+
+// retrySave writes the lease file if the last write has failed.
+func (h *leaseHolder) retrySave() {
+	if h.saveErr != nil {
+		h.save()
 	}
-	if len(refs) > 0 {
-		// Deregister before revoking. Readers cannot distinguish a revoked lease from an expired
-		// one, so a revocation alone would look like a crash.
-		_ = a.store.Deregister(ctx, cause, a.lease, refs...)
-	}
-	if err := a.store.Revoke(ctx, a.lease); err != nil && !errors.Is(err, sdk.ErrLeaseNotFound) && !a.isRefusedAndEmpty(ctx, a.lease, err) {
-		return err
-	}
-	a.dropLease()
-	return nil
 }
 
 // save writes the lease file. A failure is reported and retried later, and does not delay
 // registration.
-func (a *agent) save() {
+func (h *leaseHolder) save() {
 	m := leaseState{
-		Version: leaseFileVersion, Epoch: a.epoch, Owner: a.name, Host: a.file.host,
-		Inode: a.file.inode, Draining: a.draining,
+		Version: leaseFileVersion, Epoch: h.epoch, Owner: h.name, Host: h.file.host,
+		Inode: h.file.inode, Draining: h.draining,
 	}
-	m.Copied, m.Stopped = a.file.copied, a.stopped
-	if a.lease != 0 && a.spare {
-		m.Spare = hex(a.lease)
-	} else if a.lease != 0 {
-		m.Lease, m.History = hex(a.lease), a.history
-		for _, id := range a.stranded {
+	m.Copied, m.Stopped = h.file.copied, h.stopped
+	if h.id != 0 && h.spare {
+		m.Spare = hex(h.id)
+	} else if h.id != 0 {
+		m.Lease, m.History = hex(h.id), h.history
+		for _, id := range h.stranded {
 			m.Stranded = strings.TrimSpace(m.Stranded + " " + hex(id))
 		}
 	}
-	a.saveErr = a.file.save(m)
-}
-
-// renewAfter returns the time until a lease is renewed: a third of its TTL, ±10 %.
-func renewAfter(ttl time.Duration, random float64) time.Duration {
-	return time.Duration(float64(ttl) / 3 * (0.9 + 0.2*random))
+	h.saveErr = h.file.save(m)
 }

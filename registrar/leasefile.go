@@ -35,7 +35,7 @@ type leaseState struct {
 	// Inode is the inode of the writer's lock file. Unlike Host, it survives a reboot.
 	Inode uint64 `json:"inode,omitempty"`
 	// Stranded lists the old leases that were replaced by a new one but could not be revoked; see
-	// agent.stranded. The IDs are hexadecimal and separated by spaces.
+	// leaseHolder.stranded. The IDs are hexadecimal and separated by spaces.
 	Stranded string `json:"stranded,omitempty"`
 	// Copied is set while the machine may be a clone of a running host; see clone.go.
 	Copied bool `json:"copied,omitempty"`
@@ -66,8 +66,8 @@ type leaseFile struct {
 	host  string
 	inode uint64
 	// unverified holds the file's content if the file was written before a reboot. It holds a zero
-	// leaseState if the file was damaged. In both cases the agent may try to take over the previous
-	// process's lease; see agent.reclaim.
+	// leaseState if the file was damaged. In both cases the registrar may try to take over the
+	// previous process's lease; see reconciler.reclaim.
 	unverified *leaseState
 	copied     bool // see leaseState.Copied
 	// ended holds the content of a file from another machine or boot, if its writer had stopped.
@@ -87,7 +87,7 @@ func openLeaseFile(path, owner string, log *slog.Logger) (*leaseFile, leaseState
 	}
 	lock, err := os.OpenFile(path+".lock", os.O_CREATE|os.O_RDWR, 0o600)
 	if errors.Is(err, syscall.ENOSPC) {
-		return f, leaseState{}, nil // agent.save will report that the disk is full
+		return f, leaseState{}, nil // leaseHolder.save will report that the disk is full
 	}
 	if err != nil {
 		return nil, leaseState{}, fmt.Errorf("%w: %w: create its directory or change lease.file", ErrLeaseFile, err)

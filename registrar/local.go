@@ -86,7 +86,7 @@ func (r *Registrar) service(d definition) Service {
 			s.Instance.Endpoints = append(s.Instance.Endpoints, e)
 		}
 	}
-	d = r.agent.typos.withoutLimit(d)
+	d = r.reconciler.typos.withoutLimit(d)
 	for _, id := range d.order {
 		state, runs := r.runner.State(probe.Key{Instance: d.instance.Ref(), Check: id})
 		if !runs {

@@ -18,16 +18,16 @@ type hostAgent struct {
 	settled bool
 }
 
-// findHostAgent updates a.hostAgent. The agent may start after the registrar, and may get its local
-// roles later still, so the question is repeated until a registration works.
-func (a *agent) findHostAgent(ctx context.Context) error {
-	h := &a.hostAgent
-	if h.conn == nil || (h.settled && (h.Node == "" || len(a.rejected) == 0)) {
+// findHostAgent updates rc.hostAgent. The agent may start after the registrar, and may get its
+// local roles later still, so the question is repeated until a registration works.
+func (rc *reconciler) findHostAgent(ctx context.Context) error {
+	h := &rc.hostAgent
+	if h.conn == nil || (h.settled && (h.Node == "" || len(rc.instances.rejections()) == 0)) {
 		return nil
 	}
 
 	var found localnode.Agent
-	err := a.call(ctx, func(ctx context.Context) (err error) {
+	err := rc.lease.call(ctx, func(ctx context.Context) (err error) {
 		found, err = localnode.Ask(ctx, h.conn)
 		return err
 	})
@@ -38,7 +38,7 @@ func (a *agent) findHostAgent(ctx context.Context) error {
 		h.Agent = found
 	}
 	if h.LocalRoles {
-		a.owner = h.Node
+		rc.lease.setOwner(h.Node)
 	}
 	return nil
 }

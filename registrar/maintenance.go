@@ -15,7 +15,7 @@ func (r *Registrar) SetMaintenance(reasons map[registry.Ref]string) error {
 		return nil
 	}
 	r.defining.maintenance = maps.Clone(reasons)
-	defer r.wakeAgent()
+	defer r.wakeReconciler()
 	return r.rebuildDefinitions()
 }
 

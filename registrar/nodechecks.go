@@ -101,7 +101,7 @@ func (r *Registrar) SetNodeChecks(source string, checks []NodeCheckConfig) error
 	if len(old)+len(next) == 0 || reflect.DeepEqual(old, next) {
 		return nil
 	}
-	defer r.wakeAgent()
+	defer r.wakeReconciler()
 	defer r.nodeChanges.Add(1)
 	return r.rebuildWith(next)
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/registry"
 )
 
-// A storedRecord is the agent's cached version of an instance that is stored under its lease.
+// A storedRecord is the reconciler's copy of an instance that is stored under its lease.
 type storedRecord struct {
 	encoded string // the result of Instance.EncodeKnown
 	state   registry.State
@@ -79,7 +79,7 @@ const healthGap = time.Second
 
 // diff returns the plan that turns the stored records into the desired ones. The map "conflicts"
 // has an entry for each instance that another registrar holds. The entry is the state that this
-// agent tried to write. That write is not tried again until all records are reread.
+// registrar tried to write. That write is not tried again until all records are reread.
 func diff(
 	desired map[registry.Ref]desiredRecord, stored map[registry.Ref]storedRecord,
 	conflicts map[registry.Ref]registry.State, now time.Time,

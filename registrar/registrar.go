@@ -79,19 +79,20 @@ type Registrar struct {
 	logger  *slog.Logger
 	runner  *probe.Runner
 	file    *leaseFile
-	agent   *agent
 	reports *reportFile
 	opened  time.Time
 	wake    chan struct{}
 	rights  <-chan struct{} // Options.Rights
 	onHeld  func(id int64)  // Options.OnHeld; may be nil
 	cancel  context.CancelFunc
-	ended   chan struct{} // closed when the agent's goroutine has ended
+	ended   chan struct{} // closed when the reconciler's goroutine has ended
+
+	reconciler *reconciler
 
 	// started is closed when the batch of Options.OnBatch ends, or by Open if there is none.
 	started chan struct{}
 
-	textPending atomic.Bool // set while the agent is due to be woken for the new text of a report
+	textPending atomic.Bool // set while the reconciler is due to be woken for a report's new text
 
 	// verifications counts the passes that VerifyReload has requested, and outcome is the result of
 	// the latest that has ended.
@@ -106,7 +107,7 @@ type Registrar struct {
 
 	mayFollow func(context.Context, string, registry.Ref) error // Options.MayFollow; may be nil
 
-	// The address resolver and its cache. Only the agent's goroutine uses them.
+	// The address resolver and its cache. Only the reconciler's goroutine uses them.
 	resolver   *resolver
 	resolved   map[string]string
 	resolvedAt time.Time
@@ -145,7 +146,7 @@ type Registrar struct {
 		changed map[registry.Ref]time.Time
 	}
 
-	mu struct { // guards the state shared between the agent's goroutine and Registrar's methods
+	mu struct { // guards the state shared between the reconciler's goroutine and Registrar's methods
 		sync.Mutex
 		cfg  Config
 		defs map[registry.Ref]definition
@@ -157,7 +158,7 @@ type Registrar struct {
 		provided    map[registry.CheckKind]probeFunc
 		draining    bool
 		away        bool // set if Drain timed out because the store did not respond
-		spare       bool // the value of agent.spare when the status was published
+		spare       bool // the value of leaseHolder.spare when the status was published
 		closed      bool
 		drained     chan struct{} // closed once the drain has been written to the store
 		status      Status
@@ -194,28 +195,27 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	r.outcome.Store(new(passOutcome))
 	actx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	r.cancel = cancel
-	r.agent = &agent{
-		store: opts.Store, file: file, logger: opts.Logger, random: opts.Random, ttl: cfg.Lease.TTL, owner: cfg.Node.Name,
+	lease := &leaseHolder{
+		store: opts.Store, file: file, logger: opts.Logger, random: opts.Random, ttl: cfg.Lease.TTL,
+		key: opts.Key, keepLease: r.observe != nil, name: cfg.Node.Name, owner: cfg.Node.Name,
 		// Use the clock too, so that the epoch increases across restarts even if the lease file is
 		// lost.
-		epoch:     max(mem.Epoch+1, uint64(max(0, time.Now().UnixMilli()))),
-		stored:    map[registry.Ref]storedRecord{},
-		conflicts: map[registry.Ref]registry.State{}, logged: map[registry.Ref]string{},
-		adopted: map[registry.Ref]bool{}, trackers: map[registry.Ref]*healthTracker{},
-		rejected: map[registry.Ref]*rejection{},
-		draining: opts.ResumeDrain && mem.Draining, nodeAddr: r.nodeAddr, lapses: map[registry.Ref]time.Time{},
-		awaits: r.Awaits, keepLease: r.observe != nil, holders: map[registry.Ref]string{}, key: opts.Key,
+		epoch:    max(mem.Epoch+1, uint64(max(0, time.Now().UnixMilli()))),
+		draining: opts.ResumeDrain && mem.Draining,
+	}
+	r.reconciler = &reconciler{
+		store: opts.Store, logger: opts.Logger, random: opts.Random, ttl: cfg.Lease.TTL,
+		awaits: r.Awaits, nodeAddr: r.nodeAddr, lease: lease, instances: instanceTable{},
 		copies: &copyNames{enabled: opts.AppendPorts, claimed: make(chan []registry.Ref, 1)},
 	}
-	r.agent.name = cfg.Node.Name
 	if opts.Via != nil && cfg.Node.isDefault {
-		r.agent.hostAgent.conn = opts.Via.Conn()
+		r.reconciler.hostAgent.conn = opts.Via.Conn()
 	}
-	r.mu.draining = r.agent.draining
-	r.reports = openReportFile(file, opts.Logger, r.checksToSave, r.wakeAgent)
-	r.agent.adoptLease(mem)
+	r.mu.draining = lease.draining
+	r.reports = openReportFile(file, opts.Logger, r.checksToSave, r.wakeReconciler)
+	r.reconciler.handle(lease.adopt(mem))
 	r.resolver = newResolver(cfg.Store.Endpoints, func() (urls []string, err error) {
-		err = r.agent.call(actx, func(ctx context.Context) (err error) {
+		err = lease.call(actx, func(ctx context.Context) (err error) {
 			urls, err = r.store.Members(ctx)
 			return err
 		})
@@ -223,7 +223,8 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	})
 	r.runner, err = probe.Open(ctx, probe.Config{
 		Logger: opts.Logger, Parallel: opts.Parallel, Probe: r.withLocalProbes(opts.Probe), Random: opts.Random,
-		OnChange: r.checkChanged, OnOutput: func(probe.Key) { r.wakeAgent() }, Resume: r.reports.resume, Owner: r.registrantOf,
+		OnChange: r.checkChanged, OnOutput: func(probe.Key) { r.wakeReconciler() },
+		Resume: r.reports.resume, Owner: r.registrantOf,
 		OnHistory: func(probe.Key) { r.reports.save(false) },
 		// The host's record cannot mark the failure of a node check as provisional.
 		NoEarlyDetection: func(k probe.Key) bool { return opts.NoEarlyDetection || k.Instance.NS == nodeNamespace },
@@ -244,7 +245,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		opts.OnBatch(sync.OnceFunc(func() {
 			close(r.started)
 			done()
-			r.wakeAgent() // another batch may still be open
+			r.wakeReconciler() // another batch may still be open
 		}))
 	} else {
 		close(r.started)
@@ -253,13 +254,13 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	return r, nil
 }
 
-// wakeAgent wakes the agent's goroutine without blocking.
-func (r *Registrar) wakeAgent() { chanutil.Signal(r.wake) }
+// wakeReconciler wakes the reconciler's goroutine without blocking.
+func (r *Registrar) wakeReconciler() { chanutil.Signal(r.wake) }
 
-// run is the agent's goroutine.
+// run is the reconciler's goroutine.
 func (r *Registrar) run(ctx context.Context) {
 	defer close(r.ended)
-	defer r.agent.dropRenewal()
+	defer r.reconciler.lease.dropRenewal()
 	lastLogged, verifications := "", int64(0)
 	for ctx.Err() == nil {
 		// Resolve the addresses first, so that the checks run even if the store is unreachable.
@@ -267,10 +268,10 @@ func (r *Registrar) run(ctx context.Context) {
 		r.mu.Lock()
 		draining := r.mu.draining
 		r.mu.Unlock()
-		if draining != r.agent.draining {
+		if draining != r.reconciler.lease.draining {
 			// retry at once: a drain must not wait for the backoff to pass
-			r.agent.retryAt, r.agent.draining = time.Time{}, draining
-			r.agent.save()
+			r.reconciler.retryAt = time.Time{}
+			r.reconciler.lease.setDraining(draining)
 		}
 		if text := errorText(resolveErr); text != lastLogged {
 			lastLogged = text
@@ -284,11 +285,11 @@ func (r *Registrar) run(ctx context.Context) {
 		}
 		if requested := r.verifications.Load(); requested != verifications {
 			// The cause of an earlier refusal may be gone.
-			verifications, r.agent.retryAt = requested, time.Time{}
-			r.agent.retryRejected()
+			verifications, r.reconciler.retryAt = requested, time.Time{}
+			r.reconciler.retryRejected()
 		}
-		claiming := r.agent.copies.claiming.Load()
-		next, done := r.agent.step(ctx, func() map[registry.Ref]desiredRecord {
+		claiming := r.reconciler.copies.claiming.Load()
+		next, done := r.reconciler.step(ctx, func() map[registry.Ref]desiredRecord {
 			return r.desiredRecords(draining)
 		}, time.Now)
 		if resolveErr != nil { // an address is not available yet
@@ -313,19 +314,19 @@ const (
 	historyJitter = time.Second
 )
 
-// wait blocks until the time "next". It returns earlier if the agent is woken, or shortly after the
-// cluster's history ID or the host's key changes.
+// wait blocks until the time "next". It returns earlier if the reconciler is woken, or shortly
+// after the cluster's history ID or the host's key changes.
 func (r *Registrar) wait(ctx context.Context, next time.Time) {
-	a := r.agent
+	rc := r.reconciler
 	timer := time.NewTimer(time.Until(next))
 	defer timer.Stop()
 	var poll <-chan time.Time
-	if a.lease != 0 || a.failures > 0 {
+	if rc.lease.id != 0 || rc.failures > 0 {
 		ticker := time.NewTicker(historyPoll)
 		defer ticker.Stop()
 		poll = ticker.C
 	}
-	for before, key := a.storeHistory(), a.currentKey(); ; {
+	for before, key := rc.lease.storeHistory(), rc.lease.currentKey(); ; {
 		select {
 		case <-ctx.Done():
 			return
@@ -333,15 +334,17 @@ func (r *Registrar) wait(ctx context.Context, next time.Time) {
 			return
 		case <-r.rights:
 			// The renewal reveals a withdrawn service, and the retries a granted one.
-			a.retryAt, a.renewAt = time.Time{}, time.Time{}
-			a.retryRejected()
+			rc.retryAt = time.Time{}
+			rc.lease.makeDue()
+			rc.retryRejected()
 			return
 		case <-timer.C:
 			return
 		case <-poll:
-			if a.historyChanged() || a.storeHistory() != before || a.currentKey() != key {
-				poll, a.retryAt, a.renewAt = nil, time.Time{}, time.Time{}
-				timer.Reset(time.Duration(a.random() * float64(historyJitter)))
+			if rc.lease.historyChanged() || rc.lease.storeHistory() != before || rc.lease.currentKey() != key {
+				poll, rc.retryAt = nil, time.Time{}
+				rc.lease.makeDue()
+				timer.Reset(time.Duration(rc.random() * float64(historyJitter)))
 			}
 		}
 	}
@@ -402,7 +405,7 @@ func (r *Registrar) checkChanged(k probe.Key, s probe.State) {
 	if k.Instance.NS == nodeNamespace {
 		r.nodeChanges.Add(1)
 	}
-	r.wakeAgent()
+	r.wakeReconciler()
 	if s.Deadline.IsZero() && s.Decided && r.startsHealthy(k) {
 		r.reports.save(true)
 	}
@@ -421,7 +424,7 @@ func (r *Registrar) Report(k probe.Key, s registry.Status, output string) error 
 		r.definitions()[k.Instance].checks[k.Check].Consul && !r.textPending.Swap(true) {
 		time.AfterFunc(healthGap, func() {
 			r.textPending.Store(false)
-			r.wakeAgent()
+			r.wakeReconciler()
 		})
 	}
 	return nil
@@ -457,7 +460,7 @@ func (r *Registrar) Reload(cfg Config) error {
 	if err := r.configure(cfg); err != nil {
 		return err
 	}
-	defer r.wakeAgent()
+	defer r.wakeReconciler()
 	return r.rebuildDefinitions()
 }
 
@@ -526,7 +529,7 @@ func (r *Registrar) CloseBecause(ctx context.Context, cause removal.Cause) error
 	defer release()
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	err := r.agent.leave(ctx, cause)
+	err := r.reconciler.leave(ctx, cause)
 	r.file.close()
 	return err
 }
@@ -535,7 +538,7 @@ func (r *Registrar) CloseBecause(ctx context.Context, cause removal.Cause) error
 // lease expires, unless a registrar with the same lease file adopts the lease first.
 func (r *Registrar) Abandon() {
 	if r.stop(true) {
-		r.agent.noteStopped()
+		r.reconciler.lease.noteStopped()
 		r.file.close()
 	}
 }

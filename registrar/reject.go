@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -79,7 +78,7 @@ func describeRejection(ref registry.Ref, w desiredRecord, err error) string {
 // isolate calls the function do(refs). If the store rejects the call, isolate bisects refs to find
 // the instances responsible, and reports each one to the callback named rejected. Errors other than
 // rejections are returned.
-func (a *agent) isolate(
+func (rc *reconciler) isolate(
 	ctx context.Context, refs []registry.Ref, now func() time.Time,
 	do func([]registry.Ref) error, rejected func(registry.Ref, error),
 ) error {
@@ -97,26 +96,20 @@ func (a *agent) isolate(
 	}
 	// After a permission error, renew the lease to find out whether the lease is the cause. Also
 	// renew the lease if its renewal has become due during a long bisection.
-	if errors.Is(err, sdk.ErrPermissionDenied) && !a.leaseChecked || !now().Before(a.renewAt) {
-		a.leaseChecked = true
-		renewAt := a.renewAt
-		if err := a.renew(ctx, now, nil); err != nil {
+	if (errors.Is(err, sdk.ErrPermissionDenied) && !rc.leaseChecked) || rc.lease.isDue(now()) {
+		rc.leaseChecked = true
+		if err := rc.lease.renewExtra(ctx, now); err != nil {
 			return err
-		}
-		if now().Before(renewAt) {
-			// Keep the original schedule. Otherwise frequent permission errors would keep
-			// postponing the regular renewal and its call to a.verify.
-			a.renewAt = renewAt
 		}
 	}
 	if len(refs) == 1 {
 		rejected(refs[0], err)
 		return nil
 	}
-	if err := a.isolate(ctx, refs[:len(refs)/2], now, do, rejected); err != nil {
+	if err := rc.isolate(ctx, refs[:len(refs)/2], now, do, rejected); err != nil {
 		return err
 	}
-	return a.isolate(ctx, refs[len(refs)/2:], now, do, rejected)
+	return rc.isolate(ctx, refs[len(refs)/2:], now, do, rejected)
 }
 
 // retryBudget bounds the time that one pass spends on instances that were rejected before.
@@ -127,28 +120,28 @@ const retryBudget = 250 * time.Millisecond
 // An instance that was rejected earlier is left out of that call. Once its backoff has passed, it
 // is retried in a separate call at the end. If its desired record has changed since the rejection,
 // the instance is treated like any other.
-func (a *agent) write(
+func (rc *reconciler) write(
 	ctx context.Context, desired map[registry.Ref]desiredRecord,
 	refs []registry.Ref, now func() time.Time, do func([]registry.Ref) error,
 ) error {
 	var fresh, retries []registry.Ref
 	for _, ref := range refs {
-		switch r := a.rejected[ref]; {
+		switch r := rc.instances.get(ref).rejection; {
 		case r == nil || !r.offered.same(desired[ref]):
 			fresh = append(fresh, ref)
 		case !now().Before(r.retryAt):
 			retries = append(retries, ref)
 		}
 	}
-	rejected := func(ref registry.Ref, err error) { a.reject(ref, desired[ref], err, now()) }
-	if err := a.isolate(ctx, fresh, now, do, rejected); err != nil {
+	rejected := func(ref registry.Ref, err error) { rc.reject(ref, desired[ref], err, now()) }
+	if err := rc.isolate(ctx, fresh, now, do, rejected); err != nil {
 		return err
 	}
 	slices.SortStableFunc(retries, func(x, y registry.Ref) int {
-		return a.rejected[x].retryAt.Compare(a.rejected[y].retryAt)
+		return rc.instances[x].rejection.retryAt.Compare(rc.instances[y].rejection.retryAt)
 	})
 	for deadline := now().Add(retryBudget); len(retries) > 0 && now().Before(deadline); retries = retries[1:] {
-		if err := a.isolate(ctx, retries[:1], now, do, rejected); err != nil {
+		if err := rc.isolate(ctx, retries[:1], now, do, rejected); err != nil {
 			return err
 		}
 	}
@@ -156,70 +149,75 @@ func (a *agent) write(
 }
 
 // reject records a rejection and schedules the next attempt. It logs each cause once.
-func (a *agent) reject(ref registry.Ref, w desiredRecord, err error, now time.Time) {
-	r := a.rejected[ref]
-	if r == nil {
-		r = &rejection{}
-		a.rejected[ref] = r
+func (rc *reconciler) reject(ref registry.Ref, w desiredRecord, err error, now time.Time) {
+	s := rc.instances.edit(ref)
+	if s.rejection == nil {
+		s.rejection = &rejection{}
 	}
+	r := s.rejection
 	// Log a problem only if it is new. All quota errors count as the same problem, because their
 	// text includes the current usage, which changes between attempts.
 	problem, overQuota := describeRejection(ref, w, err), errors.Is(err, sdk.ErrQuotaExceeded)
 	if problem != r.problem && (!overQuota || !r.overQuota) {
-		a.logger.Error("the store rejected an instance; the others are not affected", "problem", problem)
+		rc.logger.Error("the store rejected an instance; the others are not affected", "problem", problem)
 	}
 	r.problem, r.overQuota = problem, overQuota
 	r.forbidden = errors.Is(err, sdk.ErrPermissionDenied) && strings.Contains(err.Error(), reasonedDenial)
 	r.failures++
 	r.offered, r.noSpace = w, errors.Is(err, sdk.ErrNoSpace)
-	r.retryAt = now.Add(a.backoff(r.failures))
+	r.retryAt = now.Add(rc.backoff(r.failures))
 }
 
 // retryRejected ends the backoff of all rejected instances.
-func (a *agent) retryRejected() {
-	for _, r := range a.rejected {
+func (rc *reconciler) retryRejected() {
+	for _, r := range rc.instances.rejections() {
 		r.retryAt = time.Time{}
 	}
 }
 
-// noteStatusStored updates a.stored after Register has failed with err. This is needed because a
-// failed Register can still write something: if a quota rejects the changed record w, the state and
-// health from w are written to the existing record.
-func (a *agent) noteStatusStored(ref registry.Ref, w desiredRecord, err error) {
-	h, stored := a.stored[ref]
-	if !stored || !errors.Is(err, sdk.ErrQuotaExceeded) || errors.Is(err, registry.ErrRemoved) {
+// noteStatusStored updates the stored record after Register has failed with err. This is needed
+// because a failed Register can still write something: if a quota rejects the changed record w, the
+// state and health from w are written to the existing record.
+func (rc *reconciler) noteStatusStored(ref registry.Ref, w desiredRecord, err error) {
+	h := rc.instances.edit(ref).stored
+	if h == nil || !errors.Is(err, sdk.ErrQuotaExceeded) || errors.Is(err, registry.ErrRemoved) {
 		return
 	}
 	if in, err := registry.DecodeInstance(ref, []byte(h.encoded)); err == nil &&
 		endpoints(&in) == endpoints(&w.instance) {
 		in.State = w.instance.State
 		h.encoded, h.state, h.health = string(in.EncodeKnown()), in.State, w.health
-		a.stored[ref] = h
 	}
 }
 
 // forgetRejections deletes the recorded rejection of each instance for which the plan p has nothing
 // to write.
-func (a *agent) forgetRejections(p plan) {
-	if len(a.rejected) == 0 {
+func (rc *reconciler) forgetRejections(p plan) {
+	rejections := rc.instances.rejections()
+	if len(rejections) == 0 {
 		return
 	}
 	needed := map[registry.Ref]bool{}
 	for _, ref := range slices.Concat(p.register, p.health, p.deregister) {
 		needed[ref] = true
 	}
-	maps.DeleteFunc(a.rejected, func(ref registry.Ref, _ *rejection) bool { return !needed[ref] })
+	for ref := range rejections {
+		if !needed[ref] {
+			rc.instances[ref].rejection = nil
+		}
+	}
 }
 
 // The misleading method returns the instances whose update was rejected and whose old record in the
 // store now sends traffic to the wrong place.
-func (a *agent) misleading(desired map[registry.Ref]desiredRecord) (refs []registry.Ref) {
-	for _, ref := range sortedRefs(a.rejected) {
-		h, stored := a.stored[ref]
+func (rc *reconciler) misleading(desired map[registry.Ref]desiredRecord) (refs []registry.Ref) {
+	for _, ref := range sortedRefs(rc.instances.rejections()) {
+		s := rc.instances[ref]
+		stored := s.stored != nil
 		if simbug.On(simbug.FullStoreFreezes) {
-			stored = stored && !a.rejected[ref].noSpace
+			stored = stored && !s.rejection.noSpace
 		}
-		if w, wanted := desired[ref]; stored && wanted && h.misleads(w) {
+		if w, wanted := desired[ref]; stored && wanted && s.stored.misleads(w) {
 			refs = append(refs, ref)
 		}
 	}
@@ -229,13 +227,15 @@ func (a *agent) misleading(desired map[registry.Ref]desiredRecord) (refs []regis
 // withdraw deregisters each instance for which the store refused to record a failing status, a
 // drain or a new address. Deregistration works even if the store is full, because a full store
 // still accepts deletes. The instances are registered again once the store accepts their records.
-func (a *agent) withdraw(ctx context.Context, desired map[registry.Ref]desiredRecord, now func() time.Time) error {
-	return a.isolate(ctx, a.misleading(desired), now, func(refs []registry.Ref) error {
-		if err := a.remove(ctx, removal.Deregistered, refs); err != nil {
+func (rc *reconciler) withdraw(
+	ctx context.Context, desired map[registry.Ref]desiredRecord, now func() time.Time,
+) error {
+	return rc.isolate(ctx, rc.misleading(desired), now, func(refs []registry.Ref) error {
+		if err := rc.remove(ctx, removal.Deregistered, refs); err != nil {
 			return err
 		}
 		for _, ref := range refs {
-			a.logger.Warn("deregistered an instance because its new state cannot be stored", "instance", ref.String())
+			rc.logger.Warn("deregistered an instance because its new state cannot be stored", "instance", ref.String())
 		}
 		return nil
 	}, func(registry.Ref, error) {}) // these instances were already reported as rejected and will be retried

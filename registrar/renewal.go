@@ -6,14 +6,16 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/chanutil"
+	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/sdk"
 )
 
 // Calls wait for a slow member. So that this delays neither health reports nor the lease, a renewal
-// runs beside the agent's other calls.
+// runs beside the reconciler's other calls.
 
-// reportEvery is how often the agent looks for changes of health while it waits for a renewal.
+// reportEvery is how often the reconciler looks for changes of health while it waits for a renewal.
 const reportEvery = 500 * time.Millisecond
 
 // A renewal is one request to renew a lease.
@@ -27,80 +29,116 @@ type renewal struct {
 	err    error
 }
 
-// startRenewal returns the pending renewal of the current lease, and starts one if there is none.
-func (a *agent) startRenewal(ctx context.Context, now time.Time) *renewal {
-	if a.renewal != nil && a.renewal.lease == a.lease {
-		return a.renewal
+// outlasts waits for the renewal to end, and reports whether it is still pending after d.
+func (r *renewal) outlasts(d time.Duration) bool {
+	select {
+	case <-r.done:
+		return false
+	case <-time.After(d):
+		return true
 	}
-	a.dropRenewal()
+}
 
-	r := &renewal{lease: a.lease, sent: now, done: make(chan struct{})}
-	ctx, r.cancel = a.withTimeout(a.withAudit(ctx, &r.audit), a.timeout())
-	ctx, cancel := context.WithTimeout(ctx, max(a.timeout(), a.ttl/2)) // leaves time for another member
+// startRenewal returns the pending renewal of the current lease, and starts one if there is none.
+func (h *leaseHolder) startRenewal(ctx context.Context, now time.Time) *renewal {
+	if h.renewal != nil && h.renewal.lease == h.id {
+		return h.renewal
+	}
+	h.dropRenewal()
+
+	r := &renewal{lease: h.id, sent: now, done: make(chan struct{})}
+	ctx, r.cancel = h.withTimeout(h.withAudit(ctx, &r.audit), h.timeout())
+	ctx, cancel := context.WithTimeout(ctx, max(h.timeout(), h.ttl/2)) // leaves time for another member
 	go func() {
 		defer close(r.done)
 		defer cancel()
-		l, err := a.store.KeepAlive(ctx, r.lease)
+		l, err := h.store.KeepAlive(ctx, r.lease)
 		r.ttl, r.err = l.TTL, err
 	}()
-	a.renewal = r
+	h.renewal = r
 	return r
 }
 
 // dropRenewal ends the pending renewal, if there is one.
-func (a *agent) dropRenewal() {
-	if r := a.renewal; r != nil {
+func (h *leaseHolder) dropRenewal() {
+	if r := h.renewal; r != nil {
 		r.cancel()
 		<-r.done
-		a.renewal = nil
+		h.renewal = nil
 	}
 }
 
 // noteRenewal applies the result of a successful renewal.
-func (a *agent) noteRenewal(r *renewal) {
-	a.dropRenewal()
+func (h *leaseHolder) noteRenewal(r *renewal) {
+	h.dropRenewal()
 	if r.ttl > 0 {
-		a.grantedTTL = r.ttl
+		h.grantedTTL = r.ttl
 	}
-	a.renewAt = r.sent.Add(renewAfter(a.grantedTTL, a.random()))
-	a.renewals++
+	h.renewAt = r.sent.Add(renewAfter(h.grantedTTL, h.random()))
+	h.renewals++
 }
 
-// renew renews the lease. If that is slow, it calls meanwhile, which may be nil, at intervals.
-func (a *agent) renew(ctx context.Context, now func() time.Time, meanwhile func()) error {
-	a.audit = pulse.Audit{}
-	if a.historyChanged() {
-		return errNewHistory
+// beginRenewal returns a pending renewal, which the caller must pass to finishRenewal. The caller
+// may make other calls in between.
+func (h *leaseHolder) beginRenewal(ctx context.Context, now time.Time) (*renewal, error) {
+	h.audit = pulse.Audit{}
+	if h.historyChanged() {
+		return nil, errNewHistory
 	}
-	if a.renewal != nil && chanutil.IsClosed(a.renewal.done) {
-		a.dropRenewal() // its result is old
+	if h.renewal != nil && chanutil.IsClosed(h.renewal.done) {
+		h.dropRenewal() // its result is old
 	}
+	return h.startRenewal(ctx, now), nil
+}
 
-	r := a.startRenewal(ctx, now())
-	for meanwhile != nil && !chanutil.IsClosed(r.done) {
-		select {
-		case <-r.done:
-		case <-time.After(reportEvery):
-			meanwhile()
-		}
-	}
+// finishRenewal waits for r and applies its result.
+func (h *leaseHolder) finishRenewal(r *renewal) error {
 	<-r.done
 
-	err := a.noteResult(r.err)
+	err := h.noteResult(r.err)
 	if errors.Is(err, sdk.ErrPermissionDenied) {
 		return errLeaseDenied
 	}
-	if err == nil && a.renewal == r { // a call of meanwhile may have noted it already
-		a.noteRenewal(r)
+	if err == nil && h.renewal == r { // another call may have noted it already
+		h.noteRenewal(r)
 	}
-	a.audit = r.audit
+	h.audit = r.audit
 	return err
 }
 
+// renew renews the lease and waits for the result.
+func (h *leaseHolder) renew(ctx context.Context, now time.Time) error {
+	r, err := h.beginRenewal(ctx, now)
+	if err != nil {
+		return err
+	}
+	return h.finishRenewal(r)
+}
+
+// renewExtra is like renew, but leaves the time of the next renewal unchanged if that is still
+// to come. Otherwise frequent calls would keep postponing the regular renewal, after which the
+// reconciler verifies the keys.
+func (h *leaseHolder) renewExtra(ctx context.Context, now func() time.Time) error {
+	renewAt := h.renewAt
+	if err := h.renew(ctx, now()); err != nil {
+		return err
+	}
+	if now().Before(renewAt) {
+		h.renewAt = renewAt
+	}
+	return nil
+}
+
+// isDue reports whether the lease is due for renewal.
+func (h *leaseHolder) isDue(now time.Time) bool { return !now.Before(h.renewAt) }
+
+// makeDue makes the lease due for renewal at once.
+func (h *leaseHolder) makeDue() { h.renewAt = time.Time{} }
+
 // renewDuring runs a call, and renews the lease if that becomes due meanwhile. It leaves a refused
 // renewal to the next pass.
-func (a *agent) renewDuring(ctx context.Context, call func() error) error {
-	if a.lease == 0 {
+func (h *leaseHolder) renewDuring(ctx context.Context, call func() error) error {
+	if h.id == 0 {
 		return call()
 	}
 
@@ -110,10 +148,10 @@ func (a *agent) renewDuring(ctx context.Context, call func() error) error {
 		select {
 		case err := <-result:
 			return err
-		case <-time.After(max(time.Until(a.renewAt), reportEvery)):
+		case <-time.After(max(time.Until(h.renewAt), reportEvery)):
 		}
 
-		r := a.startRenewal(ctx, time.Now())
+		r := h.startRenewal(ctx, time.Now())
 		select {
 		case err := <-result:
 			return err
@@ -121,11 +159,33 @@ func (a *agent) renewDuring(ctx context.Context, call func() error) error {
 		}
 		switch {
 		case r.err == nil:
-			a.noteRenewal(r)
+			h.noteRenewal(r)
 		case sdk.IsTransient(r.err):
-			a.dropRenewal()
+			h.dropRenewal()
 		default:
 			return <-result
 		}
 	}
+}
+
+// renewAfter returns the time until a lease is renewed: a third of its TTL, ±10 %.
+func renewAfter(ttl time.Duration, random float64) time.Duration {
+	return time.Duration(float64(ttl) / 3 * (0.9 + 0.2*random))
+}
+
+// withAudit returns the context for a renewal, which stores its audit in into. For
+// `muster agent`, the audit also has the revisions of the host's record and address.
+func (h *leaseHolder) withAudit(ctx context.Context, into *pulse.Audit) context.Context {
+	if !h.auditsHost() {
+		return pulse.WithAudit(ctx, into)
+	}
+	return pulse.WithAudit(ctx, into, hostrecord.HostKey(h.owner), hostrecord.AddressKey(h.owner))
+}
+
+func (h *leaseHolder) auditsHost() bool { return h.keepLease && enroll.IsNodeName(h.owner) }
+
+// hostRevisions returns what the last audit says about the host's keys.
+func (h *leaseHolder) hostRevisions() hostrecord.Revisions {
+	known := h.audit.Revision != 0 && h.auditsHost()
+	return hostrecord.Revisions{Known: known, Record: h.audit.Named[0], Address: h.audit.Named[1]}
 }

@@ -83,7 +83,7 @@ func (r *Registrar) SetAfterFailedStart(
 		}
 	}
 	r.defining.sources[source] = next
-	defer r.wakeAgent()
+	defer r.wakeReconciler()
 	return r.rebuildDefinitions()
 }
 
@@ -112,7 +112,7 @@ func (r *Registrar) Batch() (done func()) {
 			clear(r.defining.leaving)
 			// Ignore the error. The calls that changed the definitions have already returned it.
 			_ = r.rebuildDefinitions()
-			r.wakeAgent()
+			r.wakeReconciler()
 		}
 	})
 }
@@ -143,7 +143,7 @@ func (r *Registrar) HoldBack(source string, reasons map[string]string) error {
 		return nil
 	}
 	r.defining.holds[source] = maps.Clone(reasons)
-	defer r.wakeAgent()
+	defer r.wakeReconciler()
 	return r.rebuildDefinitions()
 }
 
@@ -269,7 +269,7 @@ const addressAge = 30 * time.Second
 
 // resolveAddrs resolves the addresses that services need. It is called repeatedly, because an
 // interface may get its address late or change it. If a lookup fails, the previous address is kept.
-// Only the agent's goroutine may call it.
+// Only the reconciler's goroutine may call it.
 func (r *Registrar) resolveAddrs() error {
 	if time.Since(r.resolvedAt) > addressAge {
 		r.resolvedAt, r.resolved = time.Now(), map[string]string{}
@@ -300,7 +300,7 @@ func (r *Registrar) resolveAddrs() error {
 	return errors.Join(errs...)
 }
 
-// nodeAddr returns this host's address. Only the agent's goroutine may call it.
+// nodeAddr returns this host's address. Only the reconciler's goroutine may call it.
 func (r *Registrar) nodeAddr() (string, error) {
 	spec := r.Config().Node.Addr
 	if !isAddrSpec(spec) {
@@ -309,43 +309,41 @@ func (r *Registrar) nodeAddr() (string, error) {
 	return r.resolver.resolve(spec)
 }
 
-// desiredRecords returns the current desired state. Only the agent's goroutine may call it.
+// desiredRecords returns the current desired state. Only the reconciler's goroutine may call it.
 func (r *Registrar) desiredRecords(draining bool) map[registry.Ref]desiredRecord {
 	r.defining.Lock() // keeps the definitions consistent with the check states
 	defer r.defining.Unlock()
-	a := r.agent
-	defs, states := a.copies.rename(r.withLeaving(r.definitions()), r.runner.States())
-	maps.DeleteFunc(a.adopted, func(ref registry.Ref, _ bool) bool { return a.stored[ref].outdated(defs[ref], states) })
-	for ref, refusal := range a.rejected {
-		if t := a.trackers[ref]; t != nil && (refusal.noSpace || refusal.overQuota) {
-			t.reason.short = true
+	rc := r.reconciler
+	defs, states := rc.copies.rename(r.withLeaving(r.definitions()), r.runner.States())
+	for ref, s := range rc.instances {
+		s.adopted = s.adopted && !s.record().outdated(defs[ref], states)
+		if s.tracker != nil && s.rejection != nil && (s.rejection.noSpace || s.rejection.overQuota) {
+			s.tracker.reason.short = true
 		}
 	}
-	a.typos.judge(defs, states, a.stored)
-	defs = a.typos.withoutLimits(defs)
-	a.noteLapses(defs, states)
-	a.noteCrashes(r.defining.crashes, defs, draining)
-	for ref, t := range a.trackers {
-		_, t.registered = a.stored[ref]
-	}
-	out := computeDesired(defs, states, a.adopted, a.trackers, draining, a.epoch, time.Now())
+	records := rc.instances.stored()
+	rc.typos.judge(defs, states, records)
+	defs = rc.typos.withoutLimits(defs)
+	rc.noteLapses(defs, states)
+	rc.noteCrashes(r.defining.crashes, defs, draining)
+	out := rc.instances.desire(defs, states, draining, rc.lease.epoch, time.Now())
 	for ref, w := range out {
 		// The start outlasts the process, so that readers can tell a replacement from a restart.
-		t := a.trackers[ref]
-		if h := a.stored[ref]; h.encoded != "" { // a damaged record has no start
+		t := rc.instances[ref].tracker
+		if h := records[ref]; h.encoded != "" { // a damaged record has no start
 			t.start = h.start
 		}
-		w.instance.StartUnixMS, w.copyName = t.start, a.copies.target(defs[ref], defs)
-		if node := a.hostAgent.Node; node != "" {
-			w.instance.Node, w.instance.Owner = node, a.owner
+		w.instance.StartUnixMS, w.copyName = t.start, rc.copies.target(defs[ref], defs)
+		if node := rc.hostAgent.Node; node != "" {
+			w.instance.Node, w.instance.Owner = node, rc.lease.owner
 		}
-		a.typos.annotate(&w, draining)
+		rc.typos.annotate(&w, draining)
 		out[ref] = w
 	}
 	inherited := map[registry.Ref]*registry.Health{}
-	for ref, h := range a.stored {
+	for ref, h := range records {
 		if w := out[ref]; w.undecided {
-			if out[ref] = w.overAdopted(h, a.rebooted); out[ref].pending || out[ref].health == h.health {
+			if out[ref] = w.overAdopted(h, rc.rebooted); out[ref].pending || out[ref].health == h.health {
 				inherited[ref] = h.health
 			}
 		}
@@ -354,12 +352,12 @@ func (r *Registrar) desiredRecords(draining bool) map[registry.Ref]desiredRecord
 	nodeChecks := r.NodeChecks()
 	for ref, w := range out {
 		var stored *storedRecord
-		if h, ok := a.stored[ref]; ok {
+		if h, ok := records[ref]; ok {
 			stored = &h
 		}
 		switch {
 		case !r.starting():
-		case a.copies.claiming.Load() && (stored == nil || stored.state == registry.StateStarting):
+		case rc.copies.claiming.Load() && (stored == nil || stored.state == registry.StateStarting):
 			w.reserve()
 		case stored == nil || stored.state == registry.StateDraining:
 			w.pending = true // a source that starts later may have a failing node check, or a maintenance
@@ -367,7 +365,7 @@ func (r *Registrar) desiredRecords(draining bool) map[registry.Ref]desiredRecord
 		w.addNodeChecks(nodeChecks, stored, r.defining.batches > 0)
 		out[ref] = w
 	}
-	for ref, h := range a.stored {
+	for ref, h := range records {
 		if w := out[ref]; w.health != nil {
 			w.health = keepSince(*w.health, h.health)
 			out[ref] = w
@@ -382,13 +380,13 @@ func (r *Registrar) desiredRecords(draining bool) map[registry.Ref]desiredRecord
 			instance: in, health: h.health, pending: err != nil || !draining || h.state == registry.StateStarting,
 		}
 	}
-	for ref, h := range a.stored {
+	for ref, h := range records {
 		if w := out[ref]; w.pending {
 			out[ref] = w.amend(ref, nodeChecks, h, r.defining.batches > 0)
 		}
 	}
-	a.addFailedStarts(out)
-	a.keepEpochs(out)
+	rc.addFailedStarts(out)
+	rc.keepEpochs(out)
 	return out
 }
 

@@ -45,24 +45,22 @@ func (r *Registrar) Status() Status {
 	return s
 }
 
-// publish updates the status from the agent's state. If the argument "drained" is true, it also
-// wakes any call of Drain that is waiting.
+// publish updates the status from the reconciler's state. If the argument "drained" is true, it
+// also wakes any call of Drain that is waiting.
 func (r *Registrar) publish(drained bool, resolveErr error) {
-	a := r.agent
-	s := Status{Lease: a.lease, Registered: []string{}, Blocked: []string{}, Error: errorText(errors.Join(resolveErr, a.lastErr))}
-	if a.spare {
-		s.Lease = 0
-	}
-	for ref, h := range a.stored {
-		if h.state != registry.StateStarting {
-			s.Registered = append(s.Registered, ref.String())
-		}
+	rc := r.reconciler
+	s := Status{Registered: []string{}, Blocked: []string{}, Error: errorText(errors.Join(resolveErr, rc.lastErr))}
+	if rc.lease.inUse() {
+		s.Lease = rc.lease.id
 	}
 	holders := map[string]string{}
-	for ref, offered := range a.conflicts {
-		if offered != registry.StateStarting {
+	for ref, in := range rc.instances {
+		if in.stored != nil && in.stored.state != registry.StateStarting {
+			s.Registered = append(s.Registered, ref.String())
+		}
+		if in.conflict != nil && !in.waitsToDisplace() {
 			s.Blocked = append(s.Blocked, ref.String())
-			if holder := a.holders[ref]; holder != "" && holder != a.owner {
+			if holder := in.conflict.holder; holder != "" && holder != rc.lease.owner {
 				holders[ref.String()] = holder
 			}
 		}
@@ -70,15 +68,17 @@ func (r *Registrar) publish(drained bool, resolveErr error) {
 	if len(holders) > 0 {
 		s.Holders = holders
 	}
-	for _, ref := range sortedRefs(a.rejected) {
-		s.Rejected, s.Problems = append(s.Rejected, ref.String()), append(s.Problems, a.rejected[ref].problem)
+	rejections := rc.instances.rejections()
+	for _, ref := range sortedRefs(rejections) {
+		s.Rejected, s.Problems = append(s.Rejected, ref.String()), append(s.Problems, rejections[ref].problem)
 	}
-	if a.shared != 0 {
-		s.Problems = append(s.Problems, sharedProblem(a.owner))
+	if rc.lease.shared != 0 {
+		s.Problems = append(s.Problems, sharedProblem(rc.lease.owner))
 	}
-	if a.saveErr != nil {
+	if rc.lease.saveErr != nil {
 		s.Problems = append(s.Problems, fmt.Sprintf(
-			"the lease cannot be reused after a restart: %v: free some disk space, or correct the directory's permissions", a.saveErr))
+			"the lease cannot be reused after a restart: %v: "+
+				"free some disk space, or correct the directory's permissions", rc.lease.saveErr))
 	}
 	if err := r.reports.table.Err(); err != nil {
 		s.Problems = append(s.Problems, fmt.Sprintf(
@@ -88,16 +88,15 @@ func (r *Registrar) publish(drained bool, resolveErr error) {
 	defer r.mu.Unlock()
 	ready := len(s.Blocked) == 0 && len(s.Problems) == 0 && s.Error == "" && r.mu.defs != nil
 	for ref, d := range r.mu.defs {
-		ref = a.copies.stored(ref)
+		ref = rc.copies.stored(ref)
 		if d.heldBack != "" {
 			s.Problems = append(s.Problems, fmt.Sprintf("%s is held back: %s", ref, d.heldBack))
 		}
-		h, ok := a.stored[ref]
-		offered, refused := a.conflicts[ref]
-		t := a.trackers[ref]
-		unproven := a.rebooted && t != nil && !t.passedOnce && h.health != nil && !h.health.Status.Serving()
-		if !ok && !refused && a.rejected[ref] == nil || unproven ||
-			h.state == registry.StateStarting || offered == registry.StateStarting {
+		in := rc.instances.get(ref)
+		h, ok, t := in.record(), in.stored != nil, in.tracker
+		unproven := rc.rebooted && t != nil && !t.passedOnce && h.health != nil && !h.health.Status.Serving()
+		if (!ok && in.conflict == nil && in.rejection == nil) || unproven ||
+			h.state == registry.StateStarting || in.waitsToDisplace() {
 			s.Pending = append(s.Pending, ref.String())
 		}
 		ready = ready && ok && (len(d.checks) == 0 && h.health == nil || h.health != nil && h.health.Status.Serving())
@@ -106,7 +105,7 @@ func (r *Registrar) publish(drained bool, resolveErr error) {
 		slices.Sort(names)
 	}
 	s.Ready = ready && !r.mu.draining
-	r.mu.status, r.mu.spare = s, a.spare
+	r.mu.status, r.mu.spare = s, rc.lease.spare
 	if drained && r.mu.drained != nil {
 		close(r.mu.drained)
 		r.mu.drained = nil

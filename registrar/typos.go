@@ -22,8 +22,8 @@ import (
 //	nothing           /helth   404     no
 //
 // Each instance's health says with which checks it last passed. The leader collects that in a record
-// for the service, which the agent reads only while a check gets such an answer. Package catalog
-// decides whether an instance with a mistyped check gets traffic.
+// for the service, which the reconciler reads only while a check gets such an answer. Package
+// catalog decides whether an instance with a mistyped check gets traffic.
 type typos struct {
 	instances map[registry.Ref]*typoState
 	// records holds the leader's record for each service that has a check in doubt. A key has no ID.
@@ -194,14 +194,14 @@ type passedReader interface {
 
 // readPassed reads the records that are due, and reports whether one has changed. If a record cannot
 // be read, the instances are judged by what was known before.
-func (a *agent) readPassed(ctx context.Context, now func() time.Time) (changed bool) {
-	reader, reachable := a.store.(passedReader)
-	for service, r := range a.typos.records {
+func (rc *reconciler) readPassed(ctx context.Context, now func() time.Time) (changed bool) {
+	reader, reachable := rc.store.(passedReader)
+	for service, r := range rc.typos.records {
 		if now().Before(r.rereadAt) {
 			continue
 		}
 		if reachable {
-			err := a.call(ctx, func(ctx context.Context) error {
+			err := rc.lease.call(ctx, func(ctx context.Context) error {
 				checks, err := reader.LastPassed(ctx, service.NS, service.Svc)
 				if err == nil && !slices.Equal(checks, r.checks) {
 					r.checks, changed = checks, true

@@ -18,7 +18,7 @@ import (
 // verifyStoreTimeout is how long VerifyReload waits for the cluster. It outlasts an election.
 const verifyStoreTimeout = 10 * time.Second
 
-// A passOutcome says what the cluster refused in a pass of the agent. It is immutable.
+// A passOutcome says what the cluster refused in a pass of the reconciler. It is immutable.
 type passOutcome struct {
 	verifications int64 // the value of Registrar.verifications when the pass began
 	refusals      map[registry.Ref]string
@@ -60,8 +60,8 @@ func (r *Registrar) listChanged(sources []string) []registry.Ref {
 	})
 }
 
-// verifyStored has the agent make a pass, and returns an error if a changed instance is refused in
-// it.
+// verifyStored has the reconciler make a pass, and returns an error if a changed instance is
+// refused in it.
 func (r *Registrar) verifyStored(ctx context.Context, sources []string) error {
 	changed := r.listChanged(sources)
 	if len(changed) == 0 {
@@ -71,7 +71,7 @@ func (r *Registrar) verifyStored(ctx context.Context, sources []string) error {
 	defer cancel()
 
 	requested := r.verifications.Add(1)
-	r.wakeAgent()
+	r.wakeReconciler()
 	for r.outcome.Load().verifications < requested {
 		if !retry.Sleep(ctx, verifyPoll) {
 			return ErrStoreAway
@@ -94,24 +94,25 @@ func (r *Registrar) verifyStored(ctx context.Context, sources []string) error {
 	return nil
 }
 
-// publishOutcome answers verifyStored, unless the agent's last pass got no answer from the cluster.
-// Only the agent's goroutine may call it.
+// publishOutcome answers verifyStored, unless the last pass got no answer from the cluster.
+// Only the reconciler's goroutine may call it.
 func (r *Registrar) publishOutcome(verifications int64) {
-	a := r.agent
-	answered := a.lastErr == nil || isRejection(a.lastErr) || errors.Is(a.lastErr, sdk.ErrUnauthenticated)
+	rc := r.reconciler
+	answered := rc.lastErr == nil || isRejection(rc.lastErr) || errors.Is(rc.lastErr, sdk.ErrUnauthenticated)
 	if !answered || verifications == r.outcome.Load().verifications {
 		return
 	}
 
 	refusals := map[registry.Ref]string{}
-	for ref, offered := range a.conflicts {
-		// A starting instance replaces an earlier registrar's record once its checks pass.
-		if offered != registry.StateStarting || a.holders[ref] != a.owner {
+	for ref, s := range rc.instances {
+		switch {
+		case s.rejection != nil:
+			refusals[ref] = s.rejection.problem
+		case s.waitsToDisplace() && s.conflict.holder == rc.lease.owner:
+			// A starting instance replaces an earlier registrar's record once its checks pass.
+		case s.conflict != nil:
 			refusals[ref] = fmt.Sprintf("%s is held by another registrar: %s", ref, duplicateRemedy)
 		}
 	}
-	for ref, rejected := range a.rejected {
-		refusals[ref] = rejected.problem
-	}
-	r.outcome.Store(&passOutcome{verifications, refusals, a.lastErr})
+	r.outcome.Store(&passOutcome{verifications, refusals, rc.lastErr})
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -42,7 +41,8 @@ type Announcement struct {
 	store    registry.Store
 	registry *registry.Registry
 	ref      registry.Ref
-	term     *term // nil unless the instance ends with a leadership
+	term     *term    // nil unless the instance ends with a leadership
+	addr     hostAddr // used by start, and then by keepRegistered
 
 	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
@@ -81,8 +81,9 @@ type Announcement struct {
 // [AnnounceLeader].
 //
 // An endpoint without an address gets the local address used to reach the cluster, which is
-// 127.0.0.1 only if all members are on loopback. An empty ID defaults to the host name and the
-// first port. A host name of more than 57 characters is cut, and gets a hash of the whole name.
+// 127.0.0.1 only if all members are on loopback. If that address changes, the endpoint follows it
+// within about 30 s. An empty ID defaults to the host name and the first port. A host name of more
+// than 57 characters is cut, and gets a hash of the whole name.
 //
 // A process that starts later with the same ID takes the record over. If the earlier one still runs,
 // it logs a warning with [slog.Default], and registers again once the ID is free.
@@ -101,7 +102,8 @@ func Announce(ctx context.Context, c *sdk.Client, in Instance, opts ...sdk.Sessi
 func (a *Announcement) start(ctx context.Context, in registry.Instance) error {
 	in.Owner, in.Epoch, in.StartUnixMS = announcer, uint64(time.Now().UnixMicro()), time.Now().UnixMilli()
 	fillID(&in)
-	err := retryTransient(ctx, func(ctx context.Context) error { return fillAddrs(ctx, a.client, &in) })
+	a.addr = newHostAddr(a.client, in.Endpoints)
+	err := retryTransient(ctx, func(ctx context.Context) error { return a.fillAddrs(ctx, &in) })
 	if err != nil {
 		return fmt.Errorf("announce %s: %w", in.Svc, err)
 	}
@@ -182,36 +184,6 @@ func isTransientAtStart(err error) bool {
 	is := func(target error) bool { return errors.Is(err, target) }
 	return sdk.IsTransient(err) || is(registry.ErrUntold) || is(syscall.ENETUNREACH) ||
 		is(sdk.ErrSessionLost) || is(registry.ErrContention) || is(context.DeadlineExceeded)
-}
-
-// fillAddrs sets empty endpoint addresses to this machine's address.
-func fillAddrs(ctx context.Context, c *sdk.Client, in *registry.Instance) error {
-	missing := func(e registry.Endpoint) bool { return e.Addr == "" }
-	if !slices.ContainsFunc(in.Endpoints, missing) {
-		return nil
-	}
-	var listErr error
-	reach := registry.Reach{Endpoints: c.Endpoints(), Members: func() ([]string, error) {
-		members, err := c.MemberList(ctx)
-		if err != nil {
-			listErr = err
-			return nil, err
-		}
-		return registry.Whereabouts(members)
-	}}
-	ip, err := reach.Addr()
-	if errors.Is(listErr, sdk.ErrUnavailable) || errors.Is(listErr, sdk.ErrUnauthenticated) {
-		return listErr // the registration would fail with any address
-	} else if err != nil {
-		return fmt.Errorf("endpoints: no address found: %w; set the address explicitly", err)
-	}
-	in.Endpoints = slices.Clone(in.Endpoints)
-	for k := range in.Endpoints {
-		if missing(in.Endpoints[k]) {
-			in.Endpoints[k].Addr = ip.String()
-		}
-	}
-	return nil
 }
 
 // Ref returns the name of the instance.
@@ -402,15 +374,18 @@ func (a *Announcement) keepRegistered(ctx context.Context, s *sdk.Session, rev i
 		if !backoff.Wait(ctx) {
 			return
 		}
+		a.updateAddr(ctx) // a new address may be why the session was lost
 		once, cancel := context.WithTimeout(ctx, announceTTL)
 		s, rev, _ = a.register(once) // every error is retried
 		cancel()
 	}
 }
 
-// awaitLoss blocks until the session is lost, the record is deleted or taken over, or a change
-// could not be written.
+// awaitLoss blocks until the session is lost, the record is deleted or taken over, a change could
+// not be written, or the host's address has changed.
 func (a *Announcement) awaitLoss(ctx context.Context, s *sdk.Session, rev int64) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	ctx, redo := context.WithCancel(ctx)
 	defer redo()
 	defer context.AfterFunc(s.Context(), redo)()
@@ -420,6 +395,12 @@ func (a *Announcement) awaitLoss(ctx context.Context, s *sdk.Session, rev int64)
 	a.mu.Unlock()
 	if !stored {
 		return
+	}
+	if len(a.addr.endpoints) > 0 {
+		wg.Go(func() {
+			a.awaitMove(ctx)
+			redo()
+		})
 	}
 	for b, err := range a.client.Watch(ctx, a.ref.InstanceKey(), sdk.WithRev(rev+1)) {
 		if err != nil {

@@ -53,10 +53,10 @@ func WithDrainDelay(d time.Duration) ServeOption {
 // registers as [Announce] does, also through an outage. It takes over srv, and closes l.
 //
 // The listener becomes the instance's first endpoint, named http, https or grpc. One that listens
-// on all addresses gets Announce's default address. An HTTP server uses TLS if it has a TLSConfig,
-// or if l comes from crypto/tls. To register another name, address or port, list an endpoint in
-// in.Endpoints. If its name or its port is empty or the listener's, it stands for the listener, and
-// Serve fills in its empty fields. Other endpoints are registered as well.
+// on all addresses gets Announce's default address, and follows its changes. An HTTP server uses
+// TLS if it has a TLSConfig, or if l comes from crypto/tls. To register another name, address or
+// port, list an endpoint in in.Endpoints. If its name or its port is empty or the listener's, it
+// stands for the listener, and Serve fills in its empty fields. Other endpoints are registered too.
 //
 // When ctx ends, Serve stops without losing a request, and returns nil:
 //

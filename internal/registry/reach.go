@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -14,6 +15,10 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
+// AddrAge is how long a program uses this host's address before it looks it up again. If that
+// lookup fails, the program keeps the previous address.
+const AddrAge = 30 * time.Second
+
 // Reach finds the address at which other hosts can reach this machine. It uses the local address of
 // the route to the cluster. If that is a loopback address because a member runs on this machine,
 // Reach uses the routes to the members' advertised URLs instead. It returns a loopback address only
@@ -23,7 +28,7 @@ type Reach struct {
 	Endpoints []string
 	// Members returns the members' advertised client and peer URLs. See Whereabouts.
 	Members func() ([]string, error)
-	// Outbound returns the local address used to reach host. If nil, the routing table is used.
+	// Outbound returns the local address used to reach host. The default is RouteSource.
 	Outbound func(host string) (netip.Addr, error)
 
 	memberURLs []string // the last successful result of Members
@@ -73,7 +78,7 @@ func (r *Reach) Addr() (netip.Addr, error) {
 func (r *Reach) localAddr(urls []string) (netip.Addr, error) {
 	outbound := r.Outbound
 	if outbound == nil {
-		outbound = routeSource
+		outbound = func(host string) (netip.Addr, error) { return RouteSource(context.Background(), host) }
 	}
 	var loopback netip.Addr
 	var errs []error
@@ -94,11 +99,11 @@ func (r *Reach) localAddr(urls []string) (netip.Addr, error) {
 	return loopback, fmt.Errorf("no route to any member of the cluster: %w", errors.Join(errs...))
 }
 
-// routeSource returns the source address of the route to host, or its stable counterpart if it is a
+// RouteSource returns the source address of the route to host, or its stable counterpart if it is a
 // temporary one. Connecting a UDP socket sends no packet.
-func routeSource(host string) (netip.Addr, error) {
+func RouteSource(ctx context.Context, host string) (netip.Addr, error) {
 	d := net.Dialer{Timeout: 2 * time.Second} // bounds name resolution
-	conn, err := d.Dial("udp", net.JoinHostPort(host, "9"))
+	conn, err := d.DialContext(ctx, "udp", net.JoinHostPort(host, "9"))
 	if err != nil {
 		return netip.Addr{}, err
 	}

@@ -1,0 +1,114 @@
+package discovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+
+	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/protocol/pulse"
+	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/sdk"
+)
+
+// A hostAddr is this host's address, for the endpoints whose address the program has left empty. It
+// is found and refreshed by the same rules as the sidecar's, and is not safe for concurrent use.
+type hostAddr struct {
+	endpoints []int // the indexes of those endpoints
+	current   netip.Addr
+	reach     registry.Reach
+	members   *pulse.MemberCache[[]sdk.Member]
+}
+
+func newHostAddr(c *sdk.Client, endpoints []registry.Endpoint) hostAddr {
+	h := hostAddr{reach: registry.Reach{Endpoints: c.Endpoints()}, members: new(pulse.MemberCache[[]sdk.Member])}
+	for i, e := range endpoints {
+		if e.Addr == "" {
+			h.endpoints = append(h.endpoints, i)
+		}
+	}
+	return h
+}
+
+// find looks the address up.
+func (h *hostAddr) find(ctx context.Context, c *sdk.Client) (netip.Addr, error) {
+	var listErr error
+	h.reach.Outbound = func(host string) (netip.Addr, error) { return registry.RouteSource(ctx, host) }
+	h.reach.Members = func() ([]string, error) {
+		ctx := ctx
+		if h.current.IsValid() { // the previous list will do
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, registryTimeout)
+			defer cancel()
+		}
+		members, err := h.members.Get(pulse.Of(c.Conn()), func() ([]sdk.Member, error) { return c.MemberList(ctx) })
+		if err != nil {
+			listErr = err
+			return nil, err
+		}
+		return registry.Whereabouts(members)
+	}
+
+	ip, err := h.reach.Addr()
+	switch {
+	case err == nil:
+		return ip, nil
+	case errors.Is(listErr, sdk.ErrUnavailable), errors.Is(listErr, sdk.ErrUnauthenticated):
+		return ip, listErr // the registration would fail with any address
+	}
+	return ip, fmt.Errorf("endpoints: no address found: %w; set the address explicitly", err)
+}
+
+// assign makes ip the address of the instance's endpoints that follow the host's.
+func (h *hostAddr) assign(ip netip.Addr, in *registry.Instance) {
+	h.current = ip
+	in.Endpoints = slices.Clone(in.Endpoints) // a write in progress may be reading them
+	for _, i := range h.endpoints {
+		in.Endpoints[i].Addr = ip.String()
+	}
+}
+
+// fillAddrs sets empty endpoint addresses to this host's address.
+func (a *Announcement) fillAddrs(ctx context.Context, in *registry.Instance) error {
+	if len(a.addr.endpoints) == 0 {
+		return nil
+	}
+	ip, err := a.addr.find(ctx, a.client)
+	if err == nil {
+		a.addr.assign(ip, in)
+	}
+	return err
+}
+
+// updateAddr looks the host's address up again, and reports whether the record needs to be written
+// with a new one. A failed lookup changes nothing, because the network may be down only briefly.
+func (a *Announcement) updateAddr(ctx context.Context) bool {
+	if len(a.addr.endpoints) == 0 {
+		return false
+	}
+	ip, err := a.addr.find(ctx, a.client)
+	// A lookup that ctx has interrupted may have skipped the preferred route.
+	if err != nil || ctx.Err() != nil || ip == a.addr.current {
+		return false
+	}
+	slog.InfoContext(ctx, "discovery: this host's address has changed",
+		"instance", a.ref.String(), "from", a.addr.current, "to", ip)
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.addr.assign(ip, &a.mu.reg.Instance)
+	a.mu.changed++
+	return true
+}
+
+// awaitMove blocks until the host's address has changed or ctx ends.
+func (a *Announcement) awaitMove(ctx context.Context) {
+	for range retry.Ticks(ctx, registry.AddrAge) {
+		if a.updateAddr(ctx) {
+			return
+		}
+	}
+}

@@ -20,7 +20,8 @@ func TestCrashIsConfirmedEarlyUnlessConfiguredOtherwise(t *testing.T) {
 		off, want bool
 	}{
 		{"interval: 10s", false, true},
-		{"interval: 10s, fall: 3", false, false},
+		{"interval: 10s, fall: 3", false, true},
+		{"interval: 10s, fall: 4", false, false},
 		{"interval: 10s", true, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -116,7 +117,8 @@ func TestFirstTimeoutMakesAnInstanceSuspect(t *testing.T) {
 	}{
 		{settings: "interval: 10s", want: "web SUSPECT"},
 		{settings: "interval: 10s", want: "web PASSING", off: true},
-		{settings: "interval: 10s, fall: 3", want: "web PASSING"},
+		{settings: "interval: 10s, fall: 3", want: "web SUSPECT"},
+		{settings: "interval: 6s, fall: 4", want: "web PASSING"},
 		{settings: "interval: 10s, fall: 1, rise: 1", want: "web CRITICAL"},
 	} {
 		synctest.Test(t, func(t *testing.T) {

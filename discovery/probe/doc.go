@@ -27,15 +27,16 @@
 //   - On Linux, the Runner asks the kernel once a second whether a local target has a listener. It
 //     probes at once when the listener vanishes or returns. For a listener in another network
 //     namespace, the next scheduled probe finds the refusal.
-//   - If Check.Fall is 0 or 1 in the call of Set, refused connections make the check critical in
-//     quick succession. This failure is provisional (see State) until the scheduled probes confirm
-//     it. Until then it does not count as flapping, and one good result ends it.
-//   - If Check.Rise is 0 or 1, the recovery from a confirmed failure is as quick. Higher thresholds
-//     count only scheduled probes.
+//   - Unless Check.Fall is above its default, refused connections make the check critical in quick
+//     succession. This failure is provisional (see State) until the scheduled probes confirm it.
+//     Until then it does not count as flapping, and one good result ends it.
+//   - Unless Check.Rise is above its default, the recovery from a confirmed failure is as quick.
+//     Higher thresholds count only scheduled probes. With Check.Consul, both defaults are 1.
 //   - A check that is critical after a refusal is probed with a backoff that grows to its interval.
 //
-// Timeouts and bad responses count only at the check's interval. If Check.Fall is 0, the first timeout
-// sets State.TimedOut, also for udp and exec checks.
+// Timeouts and bad responses count only at the check's interval. Unless Check.Fall is above its
+// default or Check.Consul is set, the first timeout sets State.TimedOut, also for udp and exec
+// checks.
 //
 // # Concurrency
 //

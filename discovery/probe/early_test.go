@@ -91,10 +91,12 @@ func TestOnlyRefusalsUnderDefaultThresholdsAreConfirmedEarly(t *testing.T) {
 		failure    error
 		fall, rise time.Duration // rounded
 	}{
-		"refusal":       {failure: syscall.ECONNREFUSED, fall: 1 * s, rise: 1 * s},
-		"timeout":       {failure: os.ErrDeadlineExceeded, fall: 21 * s, rise: 19 * s},
-		"explicit fall": {check: registry.Check{Fall: 3}, failure: syscall.ECONNREFUSED, fall: 21 * s, rise: 1 * s},
-		"explicit rise": {check: registry.Check{Rise: 2}, failure: syscall.ECONNREFUSED, fall: 1 * s, rise: 1 * s},
+		"refusal":      {failure: syscall.ECONNREFUSED, fall: 1 * s, rise: 1 * s},
+		"timeout":      {failure: os.ErrDeadlineExceeded, fall: 21 * s, rise: 19 * s},
+		"default fall": {check: registry.Check{Fall: 3}, failure: syscall.ECONNREFUSED, fall: 1 * s, rise: 1 * s},
+		"lower fall":   {check: registry.Check{Fall: 2}, failure: syscall.ECONNREFUSED, fall: 1 * s, rise: 1 * s},
+		"higher fall":  {check: registry.Check{Fall: 4}, failure: syscall.ECONNREFUSED, fall: 31 * s, rise: 1 * s},
+		"default rise": {check: registry.Check{Rise: 2}, failure: syscall.ECONNREFUSED, fall: 1 * s, rise: 1 * s},
 		"Consul": {
 			check:   registry.Check{Consul: true, Rise: 2, Fall: 3},
 			failure: syscall.ECONNREFUSED, fall: 21 * s, rise: 19 * s,
@@ -121,6 +123,22 @@ func TestOnlyRefusalsUnderDefaultThresholdsAreConfirmedEarly(t *testing.T) {
 					t.Errorf("passing after %v, want %v", got, c.rise)
 				}
 			})
+		})
+	}
+}
+
+func TestWritingTheDefaultRiseDoesNotDelayARecovery(t *testing.T) {
+	for rise, quick := range map[int]bool{0: true, 2: true, 3: false} {
+		synctest.Test(t, func(t *testing.T) {
+			app := checkRemoteApp(t, Config{}, registry.Check{Rise: rise}, nil)
+			await(t, app.Runner, registry.StatusPassing)
+			app.fail(syscall.ECONNREFUSED)
+			<-time.After(59 * time.Second) // the scheduled probes confirm the failure
+
+			app.fail(nil)
+			if took := await(t, app.Runner, registry.StatusPassing); (took < 5*time.Second) != quick {
+				t.Errorf("rise %d: passing after %v", rise, took)
+			}
 		})
 	}
 }

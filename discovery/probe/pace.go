@@ -24,19 +24,25 @@ const confirmGap = 200 * time.Millisecond
 // thus fails no sooner than it would without them, and until it does, a failure is provisional.
 type pacer struct {
 	enabled bool
-	// quickFall and quickRise are set unless the check asks for several results, which must then be
-	// an interval apart.
+	// quickFall and quickRise are set unless the check asks for more results than its format's
+	// default, which must then be an interval apart.
 	quickFall, quickRise bool
-	// suspectsTimeouts is set if the check leaves Fall to its default, so that one timeout may count.
+	// suspectsTimeouts is set if one timeout may move traffic.
 	suspectsTimeouts bool
 }
 
-// newPacer returns the pacer of a check that has not been normalized yet.
+// newPacer returns the pacer of a normalized check, so a default has one effect whether it is
+// written or omitted.
 func newPacer(c registry.Check) pacer {
-	p := pacer{suspectsTimeouts: c.Fall == 0 && !c.Consul}
+	usualRise, usualFall := registry.DefaultRise, registry.DefaultFall
+	if c.Consul {
+		usualRise, usualFall = 1, 1
+	}
+
+	p := pacer{suspectsTimeouts: c.Fall <= usualFall && !c.Consul}
 	switch c.Kind { //nolint:exhaustive // the other kinds do not call the application
 	case registry.CheckHTTP, registry.CheckTCP, registry.CheckGRPC:
-		p.enabled, p.quickFall, p.quickRise = true, c.Fall <= 1, c.Rise <= 1
+		p.enabled, p.quickFall, p.quickRise = true, c.Fall <= usualFall, c.Rise <= usualRise
 		return p
 	case registry.CheckUDP, registry.CheckExec:
 		return p

@@ -219,15 +219,15 @@ func (r *Runner) Set(checks map[Key]registry.Check) error {
 	want := make(map[Key]registry.Check, len(checks))
 	pacers := make(map[Key]pacer, len(checks))
 	for k, c := range checks {
-		if r.cfg.NoEarlyDetection == nil || !r.cfg.NoEarlyDetection(k) {
-			pacers[k] = newPacer(c)
-		}
 		c.ID = k.Check
 		c.Normalize()
 		if err := c.Validate(); err != nil {
 			return fmt.Errorf("check %s: %w", k, err)
 		}
 		want[k] = c
+		if r.cfg.NoEarlyDetection == nil || !r.cfg.NoEarlyDetection(k) {
+			pacers[k] = newPacer(c)
+		}
 	}
 	r.setMu.Lock()
 	defer r.setMu.Unlock()

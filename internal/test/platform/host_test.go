@@ -120,8 +120,10 @@ func (h *host) configure(as *host) {
 	for _, service := range h.services {
 		id := as.name + "-" + service
 		// A probe times out after one interval, so the check survives a stall of a busy machine for 4 s.
+		// Only a fall above the default keeps the first timeout from moving traffic.
 		w.write(h.serviceFile(service), fmt.Sprintf(
-			"{name: %s, id: %s, ports: {http: 80}, checks: [{http: 'http://%s/%[2]s', interval: 2s, rise: 1, fall: 2}]}",
+			"{name: %s, id: %s, ports: {http: 80}, "+
+				"checks: [{http: 'http://%s/%[2]s', interval: 1s, rise: 1, fall: 4}]}",
 			service, id, w.healthAddress()))
 	}
 }

@@ -40,6 +40,9 @@ type CheckConfig struct {
 	GRPC string `yaml:"grpc"`
 	// Exec is a program and its arguments. The service must have TrustRoot.
 	Exec *[]string `yaml:"exec"`
+	// WarnCodes lists the exit codes with which Exec warns, such as 1 for a Nagios plugin. Any other
+	// code but 0 fails the check.
+	WarnCodes *[]int `yaml:"warn_codes" json:",omitempty"`
 	// Container is the name or ID of a container. The check follows the health that the container
 	// engine reports for it.
 	Container string `yaml:"container"`
@@ -155,6 +158,9 @@ func (c *CheckConfig) options() *registry.CheckOptions {
 	}
 	if c.Exec != nil {
 		o.Command = *c.Exec
+	}
+	if c.WarnCodes != nil && len(*c.WarnCodes) > 0 {
+		o.WarnCodes = *c.WarnCodes
 	}
 	if reflect.ValueOf(o).IsZero() {
 		return nil

@@ -120,6 +120,8 @@ func TestConfigErrorsHaveLineAndRemedy(t *testing.T) {
 		{"dns: {}", "dns is not supported yet"},
 		{"services:\n  - name: a\n    ports: {http: 1}\n    deregister_after: -1s", "deregister_after: -1s is too short"},
 		{"services:\n  - name: a\n    checks:\n      - {h2ping: \"h:1\"}", "line 4: services.checks.h2ping: h2ping is not supported yet: remove it; the supported check types are http, tcp,"},
+		{"services: [{name: a, checks: [{ttl: 5s, warn_codes: [1]}]}]", "warn_codes: doesn't apply to ttl checks"},
+		{"services: [{name: a, checks: [{ttl: 5s, warn_codes: [0]}]}]", "warn_codes: 0 is out of range"},
 		{"services:\n  - name: a\n    checks:\n      - exec: [rm, -rf]", "checks[0]: exec: not allowed: commands may only come from a local file that root owns"},
 		{"node: {addr: \"cloud:aws\"}", "cloud address discovery is not supported yet"},
 		{"node: {addr: \"cidr:x\"}", "is not a prefix"},

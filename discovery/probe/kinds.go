@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/url"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -131,9 +132,14 @@ func (a *attempt) exec(ctx context.Context) Result {
 	r := failed(err)
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		r.Answered = exit.Exited() && ctx.Err() == nil
-		if exit.ExitCode() == 1 {
+		if r.Answered && a.warnsWith(exit.ExitCode()) {
 			r.Status = registry.StatusWarning
 		}
 	}
 	return r
+}
+
+// warnsWith reports whether a command's exit code is only a warning.
+func (a *attempt) warnsWith(code int) bool {
+	return slices.Contains(a.Options.WarnCodes, code) || (a.Consul && code == 1)
 }

@@ -212,10 +212,32 @@ func TestGRPCDialErrorFitsInReason(t *testing.T) {
 }
 
 func TestExecCheckUsesExitCode(t *testing.T) {
-	for code, want := range []string{"PASSING disk", "WARNING exit status 1: disk", "CRITICAL exit status 2: disk"} {
+	for code, want := range []string{"PASSING disk", "CRITICAL exit status 1: disk", "CRITICAL exit status 2: disk"} {
 		expectProbe(t, registry.CheckExec, "",
 			options{Command: []string{"sh", "-c", fmt.Sprint("echo disk; exit ", code)}}, want)
 	}
 	expectProbe(t, registry.CheckExec, "",
 		options{Command: []string{filepath.Join(t.TempDir(), "gone")}}, "CRITICAL no such file")
+}
+
+func TestOnlyNamedExitCodesAndConsulsOneWarn(t *testing.T) {
+	for _, c := range []struct {
+		warnCodes []int
+		consul    bool
+		want      string // for the exit codes 0 to 3
+	}{
+		{[]int{1, 3}, false, "PWCW"},
+		{[]int{2}, false, "PCWC"},
+		{nil, true, "PWCC"},
+	} {
+		got := ""
+		for code := range 4 {
+			o := options{Command: []string{"sh", "-c", fmt.Sprint("exit ", code)}, WarnCodes: c.warnCodes}
+			check := registry.Check{Kind: registry.CheckExec, Consul: c.consul, Options: &o}
+			got += new(Prober).Probe(t.Context(), check).Status.String()[:1]
+		}
+		if got != c.want {
+			t.Errorf("%+v: got %s", c, got)
+		}
+	}
 }

@@ -28,7 +28,8 @@ const (
 	CheckUDP
 	// CheckGRPC calls the standard gRPC health service.
 	CheckGRPC
-	// CheckExec runs a command: exit code 0 passes, 1 warns, any other is critical.
+	// CheckExec runs a command: exit code 0 passes, CheckOptions.WarnCodes warn, and any other is
+	// critical.
 	CheckExec
 	// CheckContainer mirrors the health that a container's runtime reports.
 	CheckContainer
@@ -91,7 +92,7 @@ type Check struct {
 	Remote bool `json:",omitempty"`
 	// Consul selects Consul's rules. Timeout may exceed Interval, and TTL may be as short as
 	// MinCheckInterval. Rise counts passing and warning results, from the first result on. Fall
-	// counts only critical results.
+	// counts only critical results. A command's exit code 1 warns.
 	Consul bool `json:",omitempty"`
 	// WarnAfter applies if Consul is set. If it is positive, that many consecutive critical results
 	// turn a passing check into a warning.

@@ -34,6 +34,8 @@ type CheckOptions struct {
 	TLS *CheckTLS
 	// Command is the program of an exec check, with its arguments.
 	Command []string
+	// WarnCodes lists the exit codes with which an exec check warns instead of failing.
+	WarnCodes []int `json:",omitempty"`
 }
 
 // CheckTLS holds a check's TLS settings.
@@ -60,6 +62,7 @@ func (p *problems) checkOptions(kind CheckKind, o *CheckOptions) {
 		{"send", o.Send != "", hasPayload},
 		{"expect.body", o.Body != "", hasPayload},
 		{"tls", o.TLS != nil, isHTTP || kind == CheckTCP || kind == CheckGRPC},
+		{"warn_codes", len(o.WarnCodes) > 0, kind == CheckExec},
 	} {
 		if f.given && !f.fits {
 			p.add(f.name, fmt.Sprintf("doesn't apply to %s checks", kind), "remove it")
@@ -77,6 +80,11 @@ func (p *problems) checkOptions(kind CheckKind, o *CheckOptions) {
 	for _, s := range o.Status {
 		if len(s) != 3 || s[0] < '1' || s[0] > '5' || s[1:] != "xx" && strings.Trim(s, "0123456789") != "" {
 			p.add("expect.status", fmt.Sprintf("%q is not a status code", clip(s)), "use codes such as 200 or 3xx")
+		}
+	}
+	for _, code := range o.WarnCodes {
+		if code < 1 || code > 255 {
+			p.add("warn_codes", fmt.Sprintf("%d is out of range", code), "use exit codes from 1 to 255")
 		}
 	}
 	p.text("send", o.Send, MaxMetaValue)

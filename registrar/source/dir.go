@@ -313,8 +313,10 @@ func (d *Dir) readFile(path string) (serviceFile, error) {
 
 // vetFile parses and validates the contents of a service file.
 func (d *Dir) vetFile(path string, read trustedexec.File) (serviceFile, error) {
-	file := serviceFile{Data: read.Data, Trusted: read.Untrusted == nil}
-	if err := cmp.Or(file.parse(path), checkTyping(path, file.Data)); err != nil {
+	file := serviceFile{Data: read.Data, Format: formatCurrent, Trusted: read.Untrusted == nil}
+	invalid := file.parse(path)
+	if err := cmp.Or(checkKeys(path, read.Data), invalid, checkTyping(path, read.Data)); err != nil {
+		file.Data = read.Data // noteUnloaded also needs the parts that parse has dropped
 		return file, err
 	}
 	if previous := d.mu.good[path]; file.blank && len(previous.services)+len(previous.checks)+len(previous.nodeChecks) > 0 {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -53,6 +54,17 @@ func (f *serviceFile) parseConsul(isHCL bool) error {
 		}
 	}
 	return nil
+}
+
+// checkKeys returns an error if parse would skip a part of a definition in one of Consul's formats.
+// Like checkTyping, it does not apply to a saved version.
+func checkKeys(path string, data []byte) error {
+	ext := strings.ToLower(filepath.Ext(path))
+	if ext != ".json" && ext != ".hcl" {
+		return nil
+	}
+	file, _ := consuljson.SplitConfig(data, ext == ".hcl") // parse reports the error
+	return file.Stray
 }
 
 // logSettingsLocked names the skipped keys of each file for which they have changed.

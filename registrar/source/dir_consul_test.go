@@ -87,12 +87,12 @@ func TestNodeChecksFromFiles(t *testing.T) {
 	})
 }
 
-func TestMisspelledBlockIsLogged(t *testing.T) {
+func TestUnknownSettingIsLogged(t *testing.T) {
 	onHost(t, func(h *host) {
-		h.write("web.hcl", `service { name = "web" port = 1 } chek { name = "up" service_id = "web" ttl = "5s" }`)
+		h.write("web.hcl", `service { name = "web" port = 1 } newer { enabled = true }`)
 		var log strings.Builder
 		OpenDir(h.files, h.reg, slog.New(slog.NewTextHandler(&log, nil))).Reload()
-		if strings.Count(log.String(), "keys=chek") != 1 {
+		if strings.Count(log.String(), "keys=newer") != 1 {
 			t.Errorf("want one warning, got %q", log.String())
 		}
 	})

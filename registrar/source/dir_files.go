@@ -13,10 +13,19 @@ import (
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 )
 
+// The versions of Muster's format in which a saved file can be written. Each file has its own,
+// because the last valid version of an invalid file outlasts an upgrade.
+const (
+	formatExitOneWarns = iota // up to release 0.10.0: an exec check warns with exit code 1
+	formatCurrent
+)
+
 // serviceFile holds the last valid version of a file that defines services. Its exported fields are
 // saved across restarts.
 type serviceFile struct {
 	Data []byte `json:"data,omitempty"`
+	// Format is the version of Muster's format that applied when the file was read.
+	Format int `json:"format,omitempty"`
 	// Trusted records that only root could change the file.
 	Trusted bool `json:"trusted,omitempty"`
 	// Owns lists the instances that belong to this file. If another file defines one of them too,
@@ -39,10 +48,27 @@ func (f *serviceFile) parse(path string) (err error) {
 	case ".hcl":
 		err = f.parseConsul(true)
 	default:
-		f.services, err = parseYAML(f.Data)
+		err = f.parseOwn()
 	}
 	for i := range f.services {
 		f.services[i].Trust = f.trust()
+	}
+	return err
+}
+
+// parseOwn parses a file in Muster's format, with the meaning that f.Format gives it.
+func (f *serviceFile) parseOwn() (err error) {
+	if f.Format > formatCurrent {
+		return fmt.Errorf("format version %d is unknown", f.Format)
+	}
+
+	f.services, err = parseYAML(f.Data)
+	for _, s := range f.services {
+		for i, c := range s.Checks {
+			if c.Exec != nil && f.Format == formatExitOneWarns {
+				s.Checks[i].WarnCodes = &[]int{1}
+			}
+		}
 	}
 	return err
 }

@@ -13,7 +13,7 @@ eventually curl -sf localhost:8080
 
 block yaml | sed '/^store:/,/^$/d' > /etc/muster/registrar.yaml
 # Unless the real root runs the test, the directory / belongs to another user.
-[ -O / ] || sed -i '/- exec:/d' /etc/muster/registrar.yaml
+[ -O / ] || sed -i '/- exec:/d; /warn_codes:/d' /etc/muster/registrar.yaml
 muster registrar --config /etc/muster/registrar.yaml --data-dir h12 > registrar.log 2>&1 &
 registrar=$!
 expect '^10.0.0.7' 'curl -sf -o /dev/null -X PUT 127.0.0.1:8501/v1/pass/ttl; dig @127.0.0.1 -p 8600 +short v2.tag.api.svc.muster.internal'

@@ -23,6 +23,8 @@ type ConfigFile struct {
 	Significant []consuldef.Setting
 	// Unknown lists the other keys. Each is misspelled, or is a setting of a newer Consul.
 	Unknown []string
+	// Stray is not nil if an unknown key is a part of a definition, which Definitions then lacks.
+	Stray error
 	// Blank is set if the file has no content, not even a comment.
 	Blank bool
 }
@@ -45,7 +47,6 @@ func SplitConfig(data []byte, isHCL bool) (file ConfigFile, err error) {
 	}
 	file.Blank = len(trimmed) == 0 || !isHCL && len(tree) == 0
 	definitions := map[string]any{}
-	misplaced := false
 	for _, key := range slices.Sorted(maps.Keys(tree)) {
 		switch name := strings.ToLower(key); {
 		case name == "service" || name == "services" || name == "check" || name == "checks":
@@ -58,11 +59,11 @@ func SplitConfig(data []byte, isHCL bool) (file ConfigFile, err error) {
 			file.Significant = append(file.Significant, significant(name, setting["value"])...)
 		default:
 			file.Unknown = append(file.Unknown, key)
-			misplaced = misplaced || name == "name" || hasName(tree[key])
 		}
 	}
+	file.Stray = findStray(tree, file.Unknown, definitions["service"] != nil || definitions["services"] != nil)
 	// An unknown key among known ones is probably a setting of a newer Consul.
-	if len(definitions) == 0 && (misplaced || len(file.Unknown) > 0 && len(file.Settings) == 0) {
+	if len(definitions) == 0 && (file.Stray != nil || (len(file.Unknown) > 0 && len(file.Settings) == 0)) {
 		return file, ErrNoDefinition
 	}
 	if len(definitions) == 0 {
@@ -94,15 +95,6 @@ func dropTokens(v any) {
 			}
 		}
 	}
-}
-
-// hasName reports whether v looks like a definition or a list of definitions.
-func hasName(v any) bool {
-	if list, ok := v.([]any); ok {
-		return slices.ContainsFunc(list, hasName)
-	}
-	object, _ := v.(map[string]any)
-	return object["name"] != nil || object["Name"] != nil
 }
 
 // flattenEach applies flattenFields to a definition or to each one in a list.

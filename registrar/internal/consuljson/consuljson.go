@@ -149,7 +149,7 @@ func decodeFields(data []byte, into any, skip ...string) error {
 		return err
 	}
 	for _, key := range slices.Sorted(maps.Keys(fields)) {
-		name := strings.ToLower(strings.ReplaceAll(key, "_", ""))
+		name := fieldName(key)
 		var other any
 		target := any(&other)
 		if f := reflect.ValueOf(into).Elem().FieldByNameFunc(func(n string) bool { return strings.EqualFold(n, name) }); f.IsValid() {
@@ -164,6 +164,9 @@ func decodeFields(data []byte, into any, skip ...string) error {
 	}
 	return nil
 }
+
+// fieldName returns the form in which keys are compared.
+func fieldName(key string) string { return strings.ToLower(strings.ReplaceAll(key, "_", "")) }
 
 // isEmpty reports whether a JSON value is empty or zero. An object that contains an object is never
 // empty, because {"sidecar_service": {}} requests a proxy.

@@ -97,12 +97,26 @@ func TestTheSidecarRunsGRPCAndTLSChecks(t *testing.T) {
 	w.await(t, "h1-web=CRITICAL", waitTimeout)
 }
 
+func TestExitCodeOneFailsAnExecCheck(t *testing.T) {
+	slot.Parallel(t)
+	s := startServer(t)
+	w := watch(t, s)
+	ready := filepath.Join(t.TempDir(), "ready")
+	must.Do(t, os.WriteFile(ready, nil, 0o600))
+	launch(t, "registrar", webArgs(s, "--check-interval=200ms", "--check=exec:test -e "+ready)...)
+	w.await(t, "h1-web=PASSING", waitTimeout)
+
+	must.Do(t, os.Remove(ready))
+	w.await(t, "h1-web=CRITICAL", waitTimeout)
+}
+
 func TestTheReaperLeavesAnExecCheckItsResult(t *testing.T) {
 	slot.Parallel(t)
 	s := startServer(t)
 	w := watch(t, s)
 	runs := filepath.Join(t.TempDir(), "runs")
-	p := launch(t, "init", webArgs(s, "--check-interval=100ms", "--check", "exec:echo >> "+runs+"; exit 1",
+	check := "{exec: [/bin/sh, -c, 'echo >> " + runs + "; exit 1'], warn_codes: [1]}"
+	p := launch(t, "init", webArgs(s, "--check-interval=100ms", "--check", check,
 		"--fall=1", "--", "sh", "-c", "while :; do (true &); sleep 0.05; done")...)
 	w.await(t, "h1-web=WARNING", waitTimeout)
 

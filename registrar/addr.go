@@ -143,7 +143,7 @@ func (r *Registrar) NodeAddr(ctx context.Context) (string, error) {
 	if !isAddrSpec(cfg.Node.Addr) {
 		return cfg.Node.Addr, nil
 	}
-	// r.resolver keeps state that belongs to the agent's goroutine.
+	// r.resolver keeps state that belongs to the reconciler's goroutine.
 	own := newResolver(cfg.Store.Endpoints, func() ([]string, error) { return r.store.Members(ctx) })
 	return own.resolve(cfg.Node.Addr)
 }

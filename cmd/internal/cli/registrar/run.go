@@ -71,7 +71,7 @@ In these checks, PORT is a port's name or number, or host:port, and may be omitt
   tcp:PORT, tls:PORT        connect, or also complete a TLS handshake
   udp:PORT                  send a datagram
   grpc:PORT[/SERVICE]       call the standard health service; grpcs uses TLS
-  exec:COMMAND              run a command, which passes with 0 and warns with 1
+  exec:COMMAND              run a command, which passes only with exit code 0
   alias:SERVICE             follow another service's health
   ttl:10s                   expect PUT $MUSTER_REGISTRAR_URL/v1/pass/ttl (or warn, or fail) that often
   {FIELD: VALUE, …}         define the check as in a file, with any of its fields
@@ -84,6 +84,8 @@ A lone unnamed port is named http if a plain HTTP check requests it.`,
   muster registrar run --name www --port 80 -- nginx -g 'daemon off;'
   muster registrar run --name cart --port 9090 \
     --check '{grpc: grpc, tls: {ca: ca.pem}}' -- ./cart
+  muster registrar run --name mail --port 25 \
+    --check '{exec: [./check_mailq], warn_codes: [1]}' -- ./mail
   muster registrar run --name job --port metrics=9100 --check ttl:30s -- ./job
   muster registrar run --name printer --addr 10.0.0.9 --port 9100`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -150,7 +152,9 @@ A lone unnamed port is named http if a plain HTTP check requests it.`,
 	fs.DurationVar(&f.interval, "check-interval", 0, "time between health checks (default 10s)")
 	fs.DurationVar(&f.checkTimeout, "check-timeout", 0, "timeout of one health check (default 5s, at most the interval)")
 	fs.IntVar(&f.rise, "rise", 0, "consecutive successful checks needed to mark the service healthy (default 2; the first result applies immediately)")
-	fs.IntVar(&f.fall, "fall", 0, "consecutive failed checks needed to mark the service unhealthy (default 3; unless this flag is set above 1, refused connections take the service out of traffic within seconds)")
+	fs.IntVar(&f.fall, "fall", 0,
+		"consecutive failed checks needed to mark the service unhealthy (default 3; "+
+			"unless it is higher, refused connections take the service out of traffic within seconds)")
 	fs.DurationVar(&f.ttl, "ttl", 0,
 		"how long the service stays registered if this process crashes; it becomes suspect sooner (default 30s)")
 	fs.DurationVar(&f.delay, "drain-delay", runDrainDelay,

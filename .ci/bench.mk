@@ -9,10 +9,11 @@ LAB := $(BIN)/musterlab
 lab: build ## Build bin/musterlab, which runs the comparisons with other systems
 	$(GO) build -o $(LAB) ./cmd/musterlab
 
-PARTS ?= light,crowd,crowd-tls,three,idle,idle-three,footprint,plain,secured,million,lists,ctl
+PARTS ?= light,crowd,crowd-tls,three,serial,idle,idle-three,footprint,peak,plain,secured,million,lists,ctl
 bench-etcd: lab $(ETCD) $(BIN)/etcdctl ## Compare with etcd 3.7; takes over an hour (PARTS=light,idle)
+	$(GO) test -c -o $(BIN)/bench-etcd-recipes ./cmd/musterlab/etcdrecipes
 	$(LAB) compare --muster $(BIN)/muster --etcd $(ETCD) --etcdctl $(BIN)/etcdctl \
-	  --rounds 5 --parts $(PARTS) $(ARGS)
+	  --etcd-recipes $(BIN)/bench-etcd-recipes --rounds 5 --parts $(PARTS) $(ARGS)
 
 # The fault "cut" needs a network namespace of its own. The other faults also run with UNSHARE=.
 UNSHARE ?= unshare -rn

@@ -49,6 +49,9 @@ func TestInvalidFlagsAreUsageErrors(t *testing.T) {
 		{"compare", "--etcd", "/bin/sh", "--rounds", "0"},
 		{"compare", "--etcd", "/bin/sh", "-w", "fields"},
 		{"compare", "--etcd", "/bin/sh", "--parts", "ctl", "--etcdctl", "/nonesuch"},
+		{"compare", "--etcd", "/bin/sh", "--parts", "serial", "--etcd-recipes", "/nonesuch"},
+		{"compare", "--etcd", "/bin/sh", "--baseline", "/bin/sh"},
+		{"compare", "--baseline", "/nonesuch"},
 		{"compare-dns"},
 		{"compare-dns", "--coredns", "/bin/sh", "--rounds", "0"},
 		{"compare-discovery"},
@@ -104,8 +107,9 @@ func TestComparisonOfTheProgramWithItself(t *testing.T) {
 		},
 		parts: []string{
 			partPlain, partSecured, partMillion, partLists, "light", "crowd", partThree, "idle", "footprint",
+			partSerial, "peak",
 		},
-		cores: pin(), log: &log, results: measurements{},
+		cores: pin(), log: &log, results: measurements{}, etcdRecipes: buildEtcdRecipes(t),
 	}
 	c.parts, c.etcdctl, c.size.commands = append(c.parts, partCtl), etcdctl, 1
 	cmd := compareCommand()
@@ -120,6 +124,8 @@ func TestComparisonOfTheProgramWithItself(t *testing.T) {
 		"| put over TLS, as a user | server CPU a put, µs |", "| ctl get | client CPU a command, ms |",
 		"| put, one client | wake-ups", "| 500 watches", "a new stream each time | p99",
 		"| three members: put", "| an idle member | server CPU", "after a restart, MiB",
+		"| three members: lock and unlock, one at a time | p50", "| three members: linearizable read, 1000",
+		"| an idle connection |", "peak memory while they are written, MiB",
 		"resident memory, MiB", "restart after SIGKILL, ms", "restart after SIGTERM, ms",
 		"server CPU of a list streamed, ms", "range limit=100, median, ms", "≤ 0.55", "generator / etcd",
 	} {

@@ -42,6 +42,8 @@ type comparison struct {
 	log       io.Writer
 	results   measurements
 	mayFail   float64 // fraction of operations that may fail
+
+	etcdRecipes string // path of the program that generates the serial loads
 }
 
 // sizes sets the scale of a comparison.
@@ -51,12 +53,14 @@ type sizes struct {
 	clients                                  int // maximum number of grpc-go clients
 	commands                                 int // runs of each ctl command
 	settle, perLoad, idle                    time.Duration
+	steady                                   time.Duration // see steadyMemory
 }
 
 func fullSize() sizes {
 	return sizes{
 		keys: 100000, puts: 200000, reads: 300000, keepAlives: 300000, watchPuts: 1000, million: 1000000, objects: 100000,
 		clients: 1000, commands: 25, settle: 30 * time.Second, perLoad: 5 * time.Second, idle: time.Minute,
+		steady: 8 * time.Second,
 	}
 }
 
@@ -64,12 +68,13 @@ func quickSize() sizes {
 	return sizes{
 		keys: 10000, puts: 20000, reads: 30000, keepAlives: 30000, watchPuts: 200, million: 50000, objects: 10000,
 		clients: 1000, commands: 5, settle: 2 * time.Second, perLoad: 1500 * time.Millisecond, idle: 5 * time.Second,
+		steady: time.Second,
 	}
 }
 
 func compareCommand() *cobra.Command {
 	c := comparison{binaries: map[string]string{}, results: measurements{}}
-	var etcd string
+	var etcd, baseline string
 	var turn, idle time.Duration
 	cmd := &cobra.Command{
 		Use:   "compare --etcd PATH",
@@ -89,10 +94,13 @@ Parts with ordinary grpc-go clients:
   light        one client, ten clients with pauses, 500 watches, 500 keep-alives
   crowd        put, range and keep-alive from 1000 clients
   crowd-tls    put and range from 1000 clients over TLS, as a user with a role
-  three        puts and reads on three members, which share the servers' core
+  three        reads from 1000 clients on three members, which share the servers' core
+  serial       put, read, keep-alive and lock, one at a time, on each of three members in
+               turn; Muster also answers DNS queries, and no process is pinned to a core
   idle         one idle member
   idle-three   three idle members
   footprint    memory of idle connections and of 100,000 keys
+  peak         peak memory while 100,000 keys are written
 Part with the command-line clients:
   ctl          CPU time of 'ctl put' and 'ctl get', beside etcdctl's`,
 		Example: "  make bench-etcd\n  musterlab compare --etcd bin/bench-etcd-server -w markdown",
@@ -101,7 +109,15 @@ Part with the command-line clients:
 			if err := c.prepare(cmd); err != nil {
 				return err
 			}
-			c.binaries[kindEtcd], c.binaries[kindMuster] = etcd, c.muster
+			c.binaries[kindMuster] = c.muster
+			switch {
+			case (etcd == "") == (baseline == ""):
+				return usagef("pass either --etcd or --baseline, or run make bench-etcd")
+			case etcd != "":
+				c.binaries[kindEtcd] = etcd
+			default:
+				c.binaries[kindBaseline] = baseline
+			}
 			if err := c.validate(); err != nil {
 				return err
 			}
@@ -116,6 +132,9 @@ Part with the command-line clients:
 	f := cmd.Flags()
 	f.StringVar(&etcd, "etcd", "", "path of the etcd binary, built from cmd/musterlab/etcdserver")
 	f.StringVar(&c.etcdctl, "etcdctl", "etcdctl", "path of the etcdctl binary, for the part ctl")
+	f.StringVar(&baseline, "baseline", "", "path of another muster binary, to compare with instead of etcd")
+	f.StringVar(&c.etcdRecipes, "etcd-recipes", "bin/bench-etcd-recipes",
+		"path of the program for the part serial, built from cmd/musterlab/etcdrecipes")
 	c.addTo(f)
 	f.StringSliceVar(&c.parts, "parts", []string{partPlain, partSecured, partMillion, partLists}, "groups of benchmarks to run, from the parts listed above")
 	f.DurationVar(&turn, "turn", 0, "duration of each load with grpc-go clients (default 5s)")
@@ -161,18 +180,33 @@ func (c *comparison) validate() error {
 	if c.rounds < 1 {
 		return usagef("--rounds %d: use 1 or more", c.rounds)
 	}
-	if c.binaries[kindEtcd] == "" {
-		return usagef("--etcd is required: pass the path of an etcd binary, or run make bench-etcd")
-	}
 	for kind, path := range c.binaries {
 		if _, err := exec.LookPath(path); err != nil {
 			return usagef("--%s: %w", kind, err)
 		}
 	}
-	if _, err := exec.LookPath(c.etcdctl); err != nil && slices.Contains(c.parts, partCtl) {
+	if _, err := exec.LookPath(c.etcdctl); err != nil && c.runsEtcdctl() {
 		return usagef("--etcdctl: %w", err)
 	}
+	if _, err := exec.LookPath(c.etcdRecipes); err != nil && slices.Contains(c.parts, partSerial) {
+		return usagef("--etcd-recipes: %w: run make bench-etcd", err)
+	}
 	return nil
+}
+
+// kindBaseline is the side of a comparison on which another build of Muster replaces etcd.
+const kindBaseline = "baseline"
+
+// other returns the side that Muster is compared with.
+func (c *comparison) other() string {
+	if c.binaries[kindBaseline] != "" {
+		return kindBaseline
+	}
+	return kindEtcd
+}
+
+func (c *comparison) runsEtcdctl() bool {
+	return c.other() == kindEtcd && slices.Contains(c.parts, partCtl)
 }
 
 // The names of the parts of a comparison, as --parts accepts them.
@@ -181,12 +215,13 @@ const (
 	partThree, partIdleThree                       = "three", "idle-three"
 	partCrowdTLS                                   = "crowd-tls"
 	partCtl                                        = "ctl"
+	partSerial                                     = "serial"
 )
 
 var parts = map[string]func(context.Context, *run) error{
 	partPlain: hotLoads, partSecured: securedLoads, partMillion: millionKeys, partLists: lists, partCrowdTLS: securedCrowdLoads,
 	"light": lightLoads, "crowd": crowdLoads, partThree: threeLoads, "idle": idleLoad, partIdleThree: idleLoad, "footprint": footprint,
-	partCtl: commandCosts,
+	partCtl: commandCosts, partSerial: serialLoads, "peak": peakMemory,
 }
 
 // run measures all rounds and prints the results, even after an error or an interrupt.
@@ -200,15 +235,15 @@ func (c *comparison) run(cmd *cobra.Command) error {
 	if ctx.Err() != nil {
 		err = errors.New("compare: interrupted; the results are partial")
 	}
-	return errors.Join(c.results.write(cmd.OutOrStdout(), c.output, c.environment()), err)
+	return errors.Join(c.results.write(cmd.OutOrStdout(), c.output, c.other(), c.environment()), err)
 }
 
 func (c *comparison) measure(ctx context.Context) error {
 	for round := 1; round <= c.rounds; round++ {
 		for _, part := range c.parts {
-			for _, kind := range []string{kindEtcd, kindMuster} {
-				if err := c.runPart(ctx, kind, round, part); err != nil {
-					return fmt.Errorf("compare: round %d, %s: %w", round, kind, err)
+			for _, side := range []string{c.other(), kindMuster} {
+				if err := c.runPart(ctx, side, round, part); err != nil {
+					return fmt.Errorf("compare: round %d, %s: %w", round, side, err)
 				}
 			}
 		}
@@ -219,7 +254,10 @@ func (c *comparison) measure(ctx context.Context) error {
 // environment returns the heading lines that describe the servers and the setup.
 func (c *comparison) environment() []string {
 	programs := [][]string{{c.binaries[kindEtcd], "--version"}, {c.binaries[kindMuster], "version"}}
-	if slices.Contains(c.parts, partCtl) {
+	if c.other() == kindBaseline {
+		programs[0] = []string{c.binaries[kindBaseline], "version"}
+	}
+	if c.runsEtcdctl() {
 		programs = append(programs, []string{c.etcdctl, "version"})
 	}
 	var lines []string
@@ -229,6 +267,9 @@ func (c *comparison) environment() []string {
 	where := "server and generator share the cores"
 	if c.cores.server >= 0 {
 		where = fmt.Sprintf("server on core %d, generator on core %d", c.cores.server, c.cores.generator)
+		if slices.Contains(c.parts, partSerial) {
+			where += ", except for one request at a time"
+		}
 	}
 	size := ""
 	if c.quick {
@@ -251,20 +292,28 @@ type run struct {
 	*serverProcess // the first member
 	members        []*serverProcess
 	round          int
+	side           string // kindMuster, kindEtcd or kindBaseline
 }
 
 // runPart starts a fresh cluster in a temporary directory, runs one part, and removes the cluster.
-func (c *comparison) runPart(ctx context.Context, kind string, round int, part string) (err error) {
+func (c *comparison) runPart(ctx context.Context, side string, round int, part string) (err error) {
 	dir, err := os.MkdirTemp(c.dir, "muster-bench-")
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	n := 1
-	if part == partThree || part == partIdleThree {
-		n = 3
+
+	kind, core, n := side, c.cores.server, 1
+	if side == kindBaseline {
+		kind = kindMuster
 	}
-	members, err := newCluster(kind, c.binaries[kind], filepath.Join(dir, kind), c.cores.server, n)
+	switch part {
+	case partThree, partIdleThree:
+		n = 3
+	case partSerial: // on one core, the members would wait for each other
+		core, n = -1, 3
+	}
+	members, err := newCluster(kind, c.binaries[side], filepath.Join(dir, kind), core, n)
 	if err != nil {
 		return err
 	}
@@ -279,16 +328,21 @@ func (c *comparison) runPart(ctx context.Context, kind string, round int, part s
 	if err := startAll(ctx, members); err != nil {
 		return err
 	}
-	return parts[part](ctx, &run{comparison: c, serverProcess: members[0], members: members, round: round})
+	return parts[part](ctx, &run{comparison: c, serverProcess: members[0], members: members, round: round, side: side})
 }
 
 // logStep prints a progress message.
 func (r *run) logStep(what string) {
-	fmt.Fprintf(r.log, "round %d/%d %-6s %s\n", r.round, r.rounds, r.kind, what)
+	fmt.Fprintf(r.log, "round %d/%d %-6s %s\n", r.round, r.rounds, r.side, what)
 }
 
 // record adds a measurement to the results.
-func (r *run) record(m metric, v float64) { r.results.add(m, r.kind, v) }
+func (r *run) record(m metric, v float64) {
+	if r.other() != kindEtcd {
+		m.target = 0 // the targets are ratios to etcd
+	}
+	r.results.add(m, r.side, v)
+}
 
 // load runs a subcommand of `muster bench` against the members.
 func (r *run) load(ctx context.Context, args ...string) (*bench.Result, error) {

@@ -15,7 +15,7 @@ import (
 func commandCosts(ctx context.Context, r *run) error {
 	client := []string{r.etcdctl}
 	if r.kind == kindMuster {
-		client = []string{r.binaries[kindMuster], "ctl"}
+		client = []string{r.args[0], "ctl"}
 	}
 
 	for _, c := range []struct {

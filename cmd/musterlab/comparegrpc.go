@@ -2,15 +2,11 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
-	"syscall"
 	"time"
 
-	"github.com/musterhq/muster/cmd/internal/bench"
 	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/internal/load/process"
 )
 
 // A grpcLoad is a load from grpc-go clients. Its target field is the goal for Muster's CPU time, as
@@ -55,8 +51,6 @@ func securedCrowdLoads(ctx context.Context, r *run) error {
 
 func threeLoads(ctx context.Context, r *run) error {
 	return r.runGRPCLoads(ctx,
-		grpcLoad{"three members: put, one client", "put", 1, 1, 0, 0},
-		grpcLoad{"three members: linearizable read, ten clients with pauses", "range", 10, 10, 100 * time.Millisecond, 0},
 		grpcLoad{"three members: linearizable read, 1000 grpc-go clients", "range", 100, 1000, 0, 0.35})
 }
 
@@ -98,40 +92,4 @@ func idleLoad(ctx context.Context, r *run) error {
 	r.record(metric{name: name, what: "server CPU", unit: "µs/s", target: 0.25}, res.ServerMicros/res.Seconds)
 	r.record(metric{name: name, what: "wake-ups", unit: "/s"}, res.ServerWakeUps/res.Seconds)
 	return nil
-}
-
-// footprint measures the server's memory use for connections, and its memory use for keys before
-// and after a restart.
-func footprint(ctx context.Context, r *run) error {
-	r.logStep("idle connections")
-	res, err := r.load(ctx, grpcLoad{operation: "idle", conns: 1000, clients: 1000}.args(r.size, r.size.perLoad)...)
-	if err != nil {
-		return err
-	}
-	r.record(metric{name: "an idle connection", what: "resident memory", unit: "KiB", target: 0.6}, float64(res.ServerAdded)/1024/float64(res.Connections))
-
-	name := fmt.Sprintf("%d keys × 256 B", r.size.keys)
-	r.logStep(name)
-	resident := func(what string) error {
-		retry.Sleep(ctx, r.size.perLoad)
-		mem, err := process.MemoryOf(r.pid())
-		if err = errors.Join(ctx.Err(), err); err == nil {
-			r.record(metric{name: name, what: what, unit: "MiB", target: 0.7}, bench.Mebi(mem.Resident))
-		}
-		return err
-	}
-	if _, err := r.restart(ctx, syscall.SIGTERM); err != nil {
-		return err
-	}
-	n := fmt.Sprint(r.size.keys)
-	if _, err := r.load(ctx, "grpc", "put", "--sequential-keys", "--total", n, "--key-space-size", n); err != nil {
-		return err
-	}
-	if err := resident("resident memory"); err != nil {
-		return err
-	}
-	if _, err := r.restart(ctx, syscall.SIGTERM); err != nil {
-		return err
-	}
-	return resident("resident memory after a restart")
 }

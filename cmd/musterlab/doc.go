@@ -14,7 +14,7 @@
 // The directories below hold the laboratory's other programs:
 //
 //   - etcdserver and corednsserver build etcd and CoreDNS, each in its own module.
-//   - etcdrecipes runs etcd's queue and lock recipes, and the clients of compare-failover.
+//   - etcdrecipes runs etcd's queue and lock recipes, and the other loads with etcd's client.
 //   - jetstream and brokerload compare topics and queues with NATS JetStream.
 //   - fleet simulates thousands of hosts.
 package main

@@ -2,8 +2,6 @@ package main
 
 import (
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -88,10 +86,7 @@ func TestFailoverMeasuresAKilledLeader(t *testing.T) {
 	if program == "" {
 		t.Skip("skipped with -short: needs the muster binary")
 	}
-	clients, dir := filepath.Join(t.TempDir(), "clients"), t.TempDir()
-	if out, err := exec.Command("go", "test", "-c", "-o", clients, "./etcdrecipes").CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
+	clients, dir := buildEtcdRecipes(t), t.TempDir()
 
 	out, err := lab(t.Context(), "compare-failover", "--muster", program, "--etcd-recipes", clients, "--dir", dir,
 		"--systems=muster", "--faults=kill", "--rounds=1", "-w=markdown")

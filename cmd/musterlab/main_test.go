@@ -4,6 +4,8 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"testing"
 
 	"go.uber.org/goleak"
@@ -17,6 +19,16 @@ var program string
 func TestMain(m *testing.M) {
 	flag.Parse()
 	os.Exit(runTests(m))
+}
+
+// buildEtcdRecipes returns the path of the program that --etcd-recipes needs.
+func buildEtcdRecipes(t *testing.T) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "etcd-recipes")
+	if out, err := exec.Command("go", "test", "-c", "-o", path, "./etcdrecipes").CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	return path
 }
 
 func runTests(m *testing.M) int {

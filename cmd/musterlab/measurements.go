@@ -110,8 +110,8 @@ func shares(rows []row) []share {
 }
 
 // write prints the comparison table, and the load generator's CPU time relative to each server's.
-func (f measurements) write(w io.Writer, format string, environment []string) error {
-	rows := f.rows(kindEtcd)
+func (f measurements) write(w io.Writer, format, other string, environment []string) error {
+	rows := f.rows(other)
 	if format == "json" {
 		return json.NewEncoder(w).Encode(struct {
 			Environment []string `json:"environment"`
@@ -124,7 +124,7 @@ func (f measurements) write(w io.Writer, format string, environment []string) er
 		fmt.Fprintln(&b, line)
 	}
 	fmt.Fprintln(&b)
-	t := newTable(&b, format, "load", "figure", "etcd", "muster", "muster/etcd", "target", "")
+	t := newTable(&b, format, "load", "figure", other, "muster", "muster/"+other, "target", "")
 	for _, r := range rows {
 		target := ""
 		if r.Target > 0 {
@@ -135,7 +135,7 @@ func (f measurements) write(w io.Writer, format string, environment []string) er
 	t.end()
 	if all := shares(rows); len(all) > 0 {
 		fmt.Fprintln(&b)
-		t = newTable(&b, format, "load", "generator / etcd", "generator / muster", "")
+		t = newTable(&b, format, "load", "generator / "+other, "generator / muster", "")
 		for _, s := range all {
 			note := "the generator uses much less CPU than either server"
 			if !s.ClearlyCheaper {

@@ -34,7 +34,7 @@ func TestMediansAreComparedWithTargets(t *testing.T) {
 	}
 	for _, format := range []string{"simple", "markdown", "json"} {
 		var b strings.Builder
-		err := f.write(&b, format, []string{"here"})
+		err := f.write(&b, format, kindEtcd, []string{"here"})
 		if err != nil || !strings.Contains(b.String(), "MISSED") || !strings.Contains(b.String(), "here") {
 			t.Errorf("%s: %v\n%s", format, err, b.String())
 		}

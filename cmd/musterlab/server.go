@@ -268,7 +268,7 @@ func startOn(cmd *exec.Cmd, core int) error {
 }
 
 // startPiped starts cmd with pipes to its input and from its output.
-func startPiped(cmd *exec.Cmd) (in io.Closer, out io.Reader, err error) {
+func startPiped(cmd *exec.Cmd) (in io.WriteCloser, out io.Reader, err error) {
 	if in, err = cmd.StdinPipe(); err != nil {
 		return nil, nil, err
 	}

@@ -43,6 +43,7 @@ func TestMain(m *testing.M) {
 	flag.StringVar(&locks.library, "library", "etcd", "whose lock to take: etcd or muster")
 	flag.IntVar(&locks.contenders, "contenders", 1, "number of contenders for the lock")
 	flag.StringVar(&locks.profile, "cpuprofile", "", "file for a CPU profile of the contenders")
+	serial := flag.String("serial", "", "run this operation one at a time: put, read, keep-alive or lock")
 	var failover failoverLoad
 	flag.StringVar(&failover.prefix, "failover", "", "run the clients of compare-failover under this key prefix")
 	flag.DurationVar(&failover.period, "period", 0, "time between the calls of each failover client")
@@ -56,6 +57,9 @@ func TestMain(m *testing.M) {
 	if failover.prefix != "" {
 		failover.endpoints = strings.Split(l.endpoints, ",")
 		err = failover.run(context.Background(), os.Stdin, os.Stdout)
+	} else if *serial != "" {
+		one := serialLoad{*serial, locks.library, strings.Split(l.endpoints, ","), l.duration, l.size}
+		err = one.run(context.Background(), os.Stdin, os.Stdout)
 	} else if locks.call != "" {
 		locks.endpoints = strings.Split(l.endpoints, ",")
 		err = locks.run(context.Background(), os.Stdin, os.Stdout)

@@ -17,9 +17,19 @@ func TestHeadroomGrowsOnlyWithWhatIsTraced(t *testing.T) {
 		{"the registry of 1,000 hosts", 100, 40, 80},
 		{"a smaller registry", 100, 30, busyHeadroom / mib},
 	} {
-		percent := gcPercent(c.live*mib, c.scanned*mib, false)
+		percent := gcPercent(c.live*mib, c.scanned*mib, busyHeadroom)
 		if got := c.live * uint64(percent) / 100; got != c.headroom {
 			t.Errorf("%s: the headroom is %d MiB; want %d", c.name, got, c.headroom)
+		}
+	}
+}
+
+func TestHeadroomGrowsWhileALoadLasts(t *testing.T) {
+	const since, live = 1 << 40, 32 << 20
+	h := heap{since: since}
+	for allocated, want := range map[uint64]uint64{0: burstHeadroom, 384 << 20: 48 << 20, 1 << 40: busyHeadroom} {
+		if got := live * uint64(gcPercent(live, 0, h.modeHeadroom(since+allocated))) / 100; got != want {
+			t.Errorf("after %d MiB, the headroom is %d MiB; want %d", allocated>>20, got>>20, want>>20)
 		}
 	}
 }

@@ -96,6 +96,7 @@ func (n *Node) checkpointError(v *machine.View) string {
 // takeCheckpoint saves v as a checkpoint, and then releases the part of the log that no retained
 // checkpoint needs.
 func (n *Node) takeCheckpoint(ctx context.Context, v *machine.View, pace checkpoint.Pace) error {
+	n.announceLongWork()
 	began := n.now()
 	if err := n.Save(ctx, v, pace); err != nil {
 		return err
@@ -112,7 +113,14 @@ func (n *Node) takeCheckpoint(ctx context.Context, v *machine.View, pace checkpo
 // pace limits the write rate of a checkpoint so that it does not delay log syncs.
 func (n *Node) pace(ctx context.Context, written int) error {
 	retry.Sleep(ctx, time.Duration(int64(written)*int64(time.Second)/n.cfg.PaceBytes))
+	n.announceLongWork()
 	return ctx.Err()
+}
+
+func (n *Node) announceLongWork() {
+	if f := n.cfg.Metrics.LongWork; f != nil {
+		f()
+	}
 }
 
 // sendSnapshot starts a goroutine that streams a snapshot to a follower. It sends the view that was
@@ -125,6 +133,7 @@ func (n *Node) sendSnapshot(m *raftpb.Message) {
 	}
 	n.sends.Go(func() {
 		n.cfg.Logger.Info("sending a checkpoint to a follower", "to", formatID(to), "index", v.Index)
+		n.announceLongWork()
 		header, err := proto.Marshal(m)
 		if err == nil {
 			err = n.peers.SendSnapshot(n.ctx, to, header, func(w io.Writer) error { return snapshot.Write(w, v) })

@@ -179,6 +179,8 @@ type Metrics struct {
 	// CheckpointTaken for each checkpoint written.
 	CheckpointSync  func(time.Duration)
 	CheckpointTaken func(d time.Duration, bytes int64)
+	// LongWork is called before each part of a checkpoint is encoded, and before a snapshot is sent.
+	LongWork func()
 	// Peers counts the traffic to and from other members.
 	Peers transport.Metrics
 	// PeerRoundTrip is called on the leader with the round-trip time of a heartbeat, including the

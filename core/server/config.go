@@ -188,7 +188,10 @@ type Config struct {
 	// OnMemoryPressure, if set, is called after OnTick on each tick while client requests use much
 	// of the memory budget.
 	OnMemoryPressure func()
-	ticker           *idleticker.Ticker // set by Open
+	// OnLongWork, if set, is called before work that may keep a processor for over a millisecond, such
+	// as a checkpoint, a large range or an HTTP request. It must be safe for concurrent use.
+	OnLongWork func()
+	ticker     *idleticker.Ticker // set by Open
 
 	Logger *slog.Logger // nil disables logging
 	// Registry holds the metrics served at /metrics. If it is nil, Open creates a registry.

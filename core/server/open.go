@@ -144,6 +144,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	if tick := s.cfg.OnTick; tick != nil {
 		nc.Metrics.Tick = func(load overload.State) { tick(load.Overloaded) }
 	}
+	nc.Metrics.LongWork = s.cfg.OnLongWork
 	s.insight.attach(s, &nc, instruments)
 	recordFollowerStats(&nc.Metrics, &s.followers)
 	if err := s.cfg.linkWALDir(); err != nil {

@@ -97,6 +97,12 @@ func (s *Server) listenForMetrics(h http.Handler) {
 
 // serveHTTP serves h on lis, with limits on the size of request headers and the time to send them.
 func (s *Server) serveHTTP(lis net.Listener, h http.Handler) {
+	if announce, next := s.cfg.OnLongWork, h; announce != nil {
+		h = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			announce()
+			next.ServeHTTP(w, r)
+		})
+	}
 	srv := &http.Server{
 		Handler:           h,
 		ReadHeaderTimeout: 10 * time.Second,

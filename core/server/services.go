@@ -57,6 +57,7 @@ func (s *Server) rpcConfig(registry *prometheus.Registry) v3rpc.Config {
 		Budget:     s.budget,
 		Crowded:    s.insight.ExcusesSilence,
 		Stuck:      s.node.Stuck,
+		OnLongWork: s.cfg.OnLongWork,
 		Authorizer: s.accessControl,
 		Users:      s.users,
 		ClusterID:  s.node.ClusterID(), MemberID: s.node.ID(),

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"strings"
 	"sync"
 	"time"
 	"unicode/utf8"
@@ -30,6 +31,7 @@ import (
 type guard struct {
 	node       Node
 	stuck      func() bool // Config.Stuck
+	onLongWork func()      // Config.OnLongWork
 	authorizer *access.Authorizer
 	carrier    carrier
 	methods    map[string]*method
@@ -196,10 +198,19 @@ func (g *guard) logSlow(ctx context.Context, m *method, start time.Time, took ti
 		"remote", g.carrier.remote(ctx), "response type", m.full, "code", status.Code(err).String())
 }
 
+// isShort reports whether a method's calls are frequent, and need little time unless they take a
+// turn; see [limits.turn]. Those of the KV service do not pass the interceptors.
+func isShort(method string) bool {
+	return strings.HasPrefix(method, "/etcdserverpb.Lease/") || method == pb.Maintenance_Status_FullMethodName
+}
+
 func (g *guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	m, err := g.method(info.FullMethod)
 	if err != nil {
 		return nil, err
+	}
+	if !isShort(m.full) {
+		g.onLongWork()
 	}
 	m = g.countedFor(ctx, m)
 	start := time.Now()
@@ -223,6 +234,9 @@ func (g *guard) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInf
 	m, err := g.method(info.FullMethod)
 	if err != nil {
 		return err
+	}
+	if !isShort(m.full) {
+		g.onLongWork()
 	}
 	m = g.countedFor(ss.Context(), m)
 	start := time.Now()

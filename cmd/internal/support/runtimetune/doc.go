@@ -1,7 +1,7 @@
 // Package runtimetune adapts the Go runtime's settings to a member's load. It has two modes:
 //
 //	         processors   garbage before a collection
-//	busy     all          64 MiB
+//	busy     all          24 MiB, and up to 64 MiB for a lasting load or a larger heap
 //	light    one          16 MiB, and up to 64 MiB for a larger heap
 //
 // A request passes through about six goroutines. With idle processors, each handoff wakes a thread
@@ -10,8 +10,9 @@
 // their own threads.
 //
 // On one processor, a short request can wait behind a long one for up to Go's 10 ms time slice.
-// That is too long for DNS, so light mode keeps a second processor for a minute after each DNS
-// query (Governor.Urgent).
+// That is too long for DNS, so a member that has answered DNS within a minute (Governor.Urgent)
+// takes a second processor while long work runs. The member announces such work
+// (Governor.ExpectLongWork), and any other shows in the CPU time of the next tick.
 //
 // The governor samples the load on each raft tick, so it causes no wake-ups of its own. One tick
 // under load switches to busy mode, and two seconds without load switch back. A burst therefore

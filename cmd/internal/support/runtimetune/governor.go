@@ -23,7 +23,11 @@ const (
 	// of load between ticks.
 	busyGarbage = 40 << 20
 	calmTime    = 2 * time.Second
-	urgentTime  = time.Minute // how long a second processor is kept after an urgent request
+	urgentTime  = time.Minute // how long further urgent requests are expected after one
+	// Long work counts as running from its announcement, or from a tick that has used longShare of a
+	// core, until longTime after the last of these.
+	longShare = 0.5
+	longTime  = calmTime / 4
 )
 
 // A policy decides whether the process should run in light mode or in busy mode.
@@ -81,6 +85,8 @@ type Governor struct {
 	heap      *heap // nil if GOGC is set
 	started   atomic.Bool
 	wanted    atomic.Pointer[mode] // nil means busy
+	announced atomic.Bool          // ExpectLongWork was called since the last tick
+	second    atomic.Bool          // light mode needs a second processor
 	applying  sync.Mutex
 	applied   *mode // guarded by applying
 
@@ -89,6 +95,7 @@ type Governor struct {
 	idle, still quietPeriod
 	mode        mode
 	urgency     urgency
+	longUntil   time.Time
 	at          time.Time
 	cpu         time.Duration
 	allocated   uint64 // bytes allocated as of the last tick, or 0 if that tick was idle
@@ -131,7 +138,12 @@ func (g *Governor) Tick() {
 	before := min(cmp.Or(g.allocated, allocated), allocated)
 	g.allocated = allocated
 	urgent := g.Urgent != nil && g.urgency.observe(elapsed, g.Urgent())
-	if m := (mode{g.policy.observe(elapsed, used, runnable, allocated-before), urgent}); m != g.mode {
+	if g.announced.Swap(false) || float64(used) > longShare*float64(elapsed) {
+		g.longUntil = now.Add(longTime)
+	}
+	m := mode{g.policy.observe(elapsed, used, runnable, allocated-before), urgent}
+	second := m.light && m.urgent && now.Before(g.longUntil)
+	if g.second.Swap(second) != second || m != g.mode {
 		g.mode = m
 		g.wanted.Store(new(m))
 		go g.apply()
@@ -145,6 +157,16 @@ func (g *Governor) Tick() {
 	}
 }
 
+// ExpectLongWork announces that the caller may now compute for over a millisecond. It takes a second
+// processor, if urgent requests would otherwise wait for that work. It is safe for concurrent use.
+func (g *Governor) ExpectLongWork() {
+	g.announced.Store(true)
+	if m := g.wanted.Load(); m != nil && m.light && m.urgent && !g.second.Swap(true) {
+		go g.apply()
+		runtime.Gosched() // apply needs the only processor
+	}
+}
+
 // A mode is the result of the policy.
 type mode struct{ light, urgent bool }
 
@@ -153,14 +175,15 @@ type mode struct{ light, urgent bool }
 func (g *Governor) apply() {
 	g.applying.Lock()
 	defer g.applying.Unlock()
-	m := cmp.Or(g.wanted.Load(), new(mode))
-	if g.applied != nil && *g.applied == *m {
+	m := *cmp.Or(g.wanted.Load(), new(mode))
+	m.urgent = m.urgent && g.second.Load()
+	if g.applied != nil && *g.applied == m {
 		return
 	}
-	g.applied = m
-	if g.heap != nil {
+	if g.heap != nil && (g.applied == nil || g.applied.light != m.light) {
 		g.heap.setLight(m.light)
 	}
+	g.applied = &m
 	switch {
 	case !g.ownsProcs:
 	case m.light && m.urgent:

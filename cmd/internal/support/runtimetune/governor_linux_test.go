@@ -71,9 +71,22 @@ func TestTheRuntimeFollowsTheLoad(t *testing.T) {
 		}
 	}
 	g.Urgent = func() uint64 { return 1 }
-	await(false, lightHeadroom)
+	for !g.mode.urgent {
+		await(true, lightHeadroom)
+	}
+	g.ExpectLongWork()
+	for began := time.Now(); runtime.GOMAXPROCS(0) != 2; runtime.Gosched() { // without a tick
+		if time.Since(began) > time.Minute {
+			t.Fatal("long work gets no second processor")
+		}
+	}
+	await(true, lightHeadroom)
+
 	g.urgency.observe(urgentTime, 1) // simulates a minute passing
 	await(true, lightHeadroom)
+	if g.ExpectLongWork(); g.second.Load() {
+		t.Error("long work gets a second processor without urgent requests")
+	}
 	for range 2 * busyQueue {
 		go func() {
 			for t.Context().Err() == nil {
@@ -81,7 +94,7 @@ func TestTheRuntimeFollowsTheLoad(t *testing.T) {
 			}
 		}()
 	}
-	await(false, busyHeadroom)
+	await(false, burstHeadroom)
 }
 
 func TestEnvironmentOverridesGovernor(t *testing.T) {

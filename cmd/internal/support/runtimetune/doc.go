@@ -1,7 +1,7 @@
 // Package runtimetune adapts the Go runtime's settings to a member's load. It has two modes:
 //
 //	         processors   garbage before a collection
-//	busy     all          24 MiB, and up to 64 MiB for a lasting load or a larger heap
+//	busy     all          64 MiB, and down to 20 MiB at the start of a load
 //	light    one          16 MiB, and up to 64 MiB for a larger heap
 //
 // A request passes through about six goroutines. With idle processors, each handoff wakes a thread

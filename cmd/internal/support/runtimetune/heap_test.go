@@ -25,11 +25,14 @@ func TestHeadroomGrowsOnlyWithWhatIsTraced(t *testing.T) {
 }
 
 func TestHeadroomGrowsWhileALoadLasts(t *testing.T) {
-	const since, live = 1 << 40, 32 << 20
-	h := heap{since: since}
-	for allocated, want := range map[uint64]uint64{0: burstHeadroom, 384 << 20: 48 << 20, 1 << 40: busyHeadroom} {
-		if got := live * uint64(gcPercent(live, 0, h.modeHeadroom(since+allocated))) / 100; got != want {
-			t.Errorf("after %d MiB, the headroom is %d MiB; want %d", allocated>>20, got>>20, want>>20)
+	const mib, since = 1 << 20, 1 << 40
+	for _, c := range []struct{ live, allocated, headroom uint64 }{
+		{4, 0, 64}, {20, 0, 48}, {100, 500, 20}, {100, 1280, 40}, {100, 1 << 20, 64}, {1600, 0, 64},
+	} {
+		h := heap{since: since}
+		percent := gcPercent(c.live*mib, 0, h.modeHeadroom(c.live*mib, since+c.allocated*mib))
+		if got := c.live * uint64(percent) / 100; got != c.headroom {
+			t.Errorf("%+v: the headroom is %d MiB", c, got)
 		}
 	}
 }

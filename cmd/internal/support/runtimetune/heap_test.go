@@ -17,9 +17,22 @@ func TestHeadroomGrowsOnlyWithWhatIsTraced(t *testing.T) {
 		{"the registry of 1,000 hosts", 100, 40, 80},
 		{"a smaller registry", 100, 30, busyHeadroom / mib},
 	} {
-		percent := gcPercent(c.live*mib, c.scanned*mib, false)
+		percent := gcPercent(c.live*mib, c.scanned*mib, busyHeadroom)
 		if got := c.live * uint64(percent) / 100; got != c.headroom {
 			t.Errorf("%s: the headroom is %d MiB; want %d", c.name, got, c.headroom)
+		}
+	}
+}
+
+func TestHeadroomGrowsWhileALoadLasts(t *testing.T) {
+	const mib, since = 1 << 20, 1 << 40
+	for _, c := range []struct{ live, allocated, headroom uint64 }{
+		{4, 0, 64}, {20, 0, 48}, {100, 500, 20}, {100, 1280, 40}, {100, 1 << 20, 64}, {1600, 0, 64},
+	} {
+		h := heap{since: since}
+		percent := gcPercent(c.live*mib, 0, h.modeHeadroom(c.live*mib, since+c.allocated*mib))
+		if got := c.live * uint64(percent) / 100; got != c.headroom {
+			t.Errorf("%+v: the headroom is %d MiB", c, got)
 		}
 	}
 }

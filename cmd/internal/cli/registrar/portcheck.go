@@ -162,8 +162,8 @@ func (c *portCheck) judgeLocked(table []sockets.Socket) probe.Result {
 	for _, s := range table {
 		// A remote address may be translated to this host, but hardly to an older listener.
 		ip, mayArrive := s.Addr.Addr(), c.mu.isLocal || !slices.Contains(c.earlier, s)
-		isForIt := ip == registered.WithZone("") || slices.Contains(c.mu.network, ip) || (ip.IsUnspecified() && mayArrive)
-		if isForIt && slices.Contains(c.mu.rule.ports, s.Addr.Port()) {
+		isRegistered := ip == registered.WithZone("") || slices.Contains(c.mu.network, ip)
+		if (isRegistered || (ip.IsUnspecified() && mayArrive)) && slices.Contains(c.mu.rule.ports, s.Addr.Port()) {
 			counted = append(counted, s)
 		}
 	}

@@ -48,10 +48,11 @@ func refuses(target netip.AddrPort, listener netip.Addr) bool {
 // routesToLoopback reports whether route_localnet is set for the interface that has the address.
 func routesToLoopback(local netip.Addr) bool {
 	names := []string{"all"}
+	isLocal := func(a net.Addr) bool { return strings.HasPrefix(a.String(), local.String()+"/") }
 	interfaces, _ := net.Interfaces() // without netlink, the setting for all of them must do
 	for _, i := range interfaces {
 		addrs, _ := i.Addrs()
-		if slices.ContainsFunc(addrs, func(a net.Addr) bool { return strings.HasPrefix(a.String(), local.String()+"/") }) {
+		if slices.ContainsFunc(addrs, isLocal) {
 			names = append(names, i.Name)
 		}
 	}

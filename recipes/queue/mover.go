@@ -101,7 +101,7 @@ func (m *mover) plan(ctx context.Context, keys []string) (steps []step, later []
 			m.lost = append(m.lost, base(key))
 			continue
 		}
-		p := plannedMove{move: move{from: kv, to: m.to}, rev: items[i].Header.Revision}
+		p := plannedMove{from: kv, to: m.to, rev: items[i].Header.Revision}
 		if p.state, err = decode(kv); err != nil && m.to != nowhere { // an unreadable item can be deleted
 			return nil, nil, err
 		}

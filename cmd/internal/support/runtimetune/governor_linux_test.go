@@ -84,7 +84,8 @@ func TestTheRuntimeFollowsTheLoad(t *testing.T) {
 
 	g.urgency.observe(urgentTime, 1) // simulates a minute passing
 	await(true, lightHeadroom)
-	if g.ExpectLongWork(); g.second.Load() {
+	g.ExpectLongWork()
+	if g.second.Load() {
 		t.Error("long work gets a second processor without urgent requests")
 	}
 	for range 2 * busyQueue {

@@ -23,6 +23,9 @@ const (
 	// FailoverSince is the level from which a leader accepts a forwarded write only in the term that
 	// the write names, so that a member can tell which of its writes an election has lost.
 	FailoverSince Level = 7
+	// PairSince is the level from which a follower's reads and renewals name its term, so that the
+	// leader of three voters can answer them without asking the third.
+	PairSince Level = 7
 	// Latest is the highest level that this release supports. Level 6 is frozen, because release
 	// 0.10.0 has it: any change to what the state machine does with a command needs level 7.
 	Latest Level = 7

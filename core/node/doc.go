@@ -98,7 +98,7 @@
 //   - On open, after any crash, the log starts at or before the newest checkpoint and reaches at
 //     least as far.
 //   - A lease is renewed only by a leader that has applied its term's first entry and that a quorum
-//     confirmed after the renewal arrived.
+//     confirmed after the client sent the renewal.
 //
 // # Errors
 //

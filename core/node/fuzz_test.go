@@ -57,6 +57,7 @@ func sampleMessages(t testing.TB) []*Message {
 		{kind: msgForward, content: &content{seq: 9, batch: b.Data}},
 		{kind: msgForwardReply, content: &content{seq: 9, code: refusedBusy}},
 		{kind: msgRenew, content: &content{seq: 10, lease: leaseCall{id: -7, peek: true}}},
+		{kind: msgRenew, content: &content{seq: 10, term: 300, lease: leaseCall{id: 7}}},
 		{kind: msgRenewReply, content: &content{seq: 10, code: refusedMissing, reply: leaseReply{ttl: 5, remaining: -1}}},
 		{kind: msgChange, content: &content{seq: 11, batch: change}},
 	}

@@ -75,6 +75,13 @@ const (
 	// a member serves local reads before it has caught up after starting
 	ServeEarly   Bug = "serve-early"
 	RestoreEarly Bug = "restore-early" // a checkpoint counts as applied before it is loaded
+	// a deposed leader answers a follower that names the term which it led
+	PairDeposed Bug = "pair-deposed"
+	// the leader and one follower count as a quorum of five voters
+	PairOfFive Bug = "pair-of-five"
+	// during a change of members, the leader and any member count as a quorum, such as a learner
+	// whose promotion is not committed
+	PairWhileChanging Bug = "pair-while-changing"
 
 	// Bugs in membership changes.
 
@@ -273,7 +280,7 @@ func Simulated() []Bug {
 		LearnerVotes, LearnerReads, PromoteUnready, PromotionLost, KeepsVote, RemovedStays, RemovedForgotten, IDReuse,
 		ChangeAtProposal, ChangeAckEarly, ChangeUnconfirmed, ChangeToldRefused, ChangeTwice, SecondChange, ChangeBeforeTerm,
 		ForgetCommit, RefusedCounts, ConfStale, ChangeFromPast, JoinUnvouched, VouchEarly, MoveUnseen, ClaimForgotten, MetForgotten, FoundAgain, OlderStops, SoloEarly,
-		NoVoteFloor,
+		NoVoteFloor, PairDeposed, PairOfFive, PairWhileChanging,
 		IndexAhead, IndexBehind, DropTombstone, RevisionFalls, TxnRangeLocal, CompactTooFar, CompactTwice, AlarmsLost, SettingsLost, PutWithoutLease,
 		LevelUnheard, LeaseKeyOutlives, LeaseKeysStay, AccessForgotten, QuotasLost, QuotaGross,
 		CatchUpGap, JoinGap, OverflowGap, ReplayOld, FutureGetsOld, ProgressAhead, PrevIsNew, AfterCancel, CancelEarly,

@@ -17,8 +17,8 @@ type policyReader interface {
 // DNSExpiry returns how long after a drain clients may still use cached DNS answers for the
 // registrar's services, or for those of the other instances. That is the longest TTL that one of
 // them has set, and a second for the drain to reach the DNS servers. It is 0 if none has set a TTL.
-// Policies that the registrar may not read do not count. With an error, the result covers the
-// policies that were read.
+// With an error, the result covers the policies that were read. One that the registrar may not read
+// does not keep it from reading the others.
 func (r *Registrar) DNSExpiry(ctx context.Context, others ...registry.Ref) (expiry time.Duration, err error) {
 	policies, ok := r.store.(policyReader)
 	if !ok {
@@ -29,16 +29,19 @@ func (r *Registrar) DNSExpiry(ctx context.Context, others ...registry.Ref) (expi
 		services[registry.Ref{NS: ref.NS, Svc: ref.Svc}] = true
 	}
 
+	var denied error
 	for service := range services {
 		read, cancel := context.WithTimeout(ctx, storeTimeout)
 		policy, _, err := policies.GetService(read, service.NS, service.Svc)
 		cancel()
-		if err != nil && !errors.Is(err, sdk.ErrPermissionDenied) {
+		if errors.Is(err, sdk.ErrPermissionDenied) {
+			denied = err
+		} else if err != nil {
 			return expiry, err
 		}
 		if policy.DNSTTL != 0 {
 			expiry = max(expiry, time.Duration(policy.DNSTTL+1)*time.Second)
 		}
 	}
-	return expiry, nil
+	return expiry, denied
 }

@@ -51,6 +51,8 @@ func TestADefinitionIsNeverHalfRead(t *testing.T) {
 			`{"name": "db", "port": 2, "checks": [` + check + `]}`:          `"name"`,
 			`{"Name": "db", "Check": {"TTL": "5s"}}`:                        `"Name"`,
 			`{"id": "db", "datacenter": "dc1", "check": ` + check + `}`:     `"id"`,
+			`{"service_name": "db", "check": ` + check + `}`:                `"service_name"`,
+			`{"name": "db", "services": [], "check": ` + check + `}`:        `"name"`,
 			`{"srv": {"name": "db"}, "check": ` + check + `}`:               `"srv"`,
 			`{` + db + `, "chekcs": [` + check + `]}`:                       `"chekcs"`,
 			`{` + db + `, "cheks": {"up": ` + check + `}}`:                  `"cheks"`,
@@ -72,7 +74,7 @@ func TestADefinitionIsNeverHalfRead(t *testing.T) {
 
 func TestSettingsAndCommentsMayAccompanyDefinitions(t *testing.T) {
 	onHost(t, func(h *host) {
-		h.write("web.json", `{"name": "the shop", "_comment": "x", "service": {"name": "web", "port": 1}}`)
+		h.write("web.json", `{"name": "the shop", "_meta": {"by": "x"}, "service": {"name": "web", "port": 1}}`)
 		h.write("node.json", `{"node_name": "h1", "ports": {"http": 8500}, "check_update_interval": "1m",
 			"newer": {"enabled": true, "interval": "1s"}, "check": {"name": "disk", "ttl": "5s"}}`)
 		h.keeps("web:1/0", "")

@@ -61,7 +61,7 @@ func SplitConfig(data []byte, isHCL bool) (file ConfigFile, err error) {
 			file.Unknown = append(file.Unknown, key)
 		}
 	}
-	file.Stray = findStray(tree, file.Unknown, definitions["service"] != nil || definitions["services"] != nil)
+	file.Stray = findStray(tree, file.Unknown, isGiven(definitions["service"]) || isGiven(definitions["services"]))
 	// An unknown key among known ones is probably a setting of a newer Consul.
 	if len(definitions) == 0 && (file.Stray != nil || (len(file.Unknown) > 0 && len(file.Settings) == 0)) {
 		return file, ErrNoDefinition

@@ -19,8 +19,9 @@ func findStray(tree map[string]any, unknown []string, hasService bool) error {
 	var blocks, fields []string
 	for _, key := range unknown {
 		switch name := fieldName(key); {
+		case strings.HasPrefix(key, "_"): // JSON has no other comments
 		case hasService && (name == "name" || name == "notes"): // they only describe the file
-		case hasField[Service](name) || hasField[Check](name):
+		case hasField[Check](name) || hasField[Service](strings.TrimPrefix(name, "service")):
 			fields = append(fields, key)
 		case isMisspelledBlock(name) || holdsDefinition(tree[key]):
 			blocks = append(blocks, key)
@@ -36,6 +37,12 @@ func findStray(tree map[string]any, unknown []string, hasService bool) error {
 		return fmt.Errorf("unknown key %.64q: use service, services, check or checks", blocks[0])
 	}
 	return nil
+}
+
+// isGiven reports whether the value of a key has at least one definition.
+func isGiven(v any) bool {
+	list, isList := v.([]any)
+	return v != nil && (!isList || len(list) > 0)
 }
 
 func hasField[T any](name string) bool {

@@ -20,7 +20,9 @@ func TestServiceWaitCountsOnlyHealthyInstances(t *testing.T) {
 			`inst web/b 10.0.0.2:80 node=h2 {"state":"STARTING"}`, "health web/b CRITICAL status 503",
 			"inst web/c 10.0.0.3:80 node=h3", `ovr web/c {"admin":"drain"}`,
 			`inst web/d 10.0.0.4:80 node=h4 {"state":"DRAINING"}`,
-			`inst web/e 10.0.0.5:80 node=h5 {"state":"DRAINING"}`, `ovr web/e {"admin":"drain"}`,
+			`inst web/e 10.0.0.5:80 node=h5 {"state":"DRAINING"}`,
+			`ovr web/e {"admin":"drain","by":"muster agent drain"}`,
+			`inst web/h 10.0.0.9:80 node=h9 {"state":"DRAINING"}`, `ovr web/h {"admin":"drain"}`,
 			"inst web/f 10.0.0.6:80 node=h6", `ovr web/f {"admin":"drain"}`, "health web/f CRITICAL no disk",
 			"inst web/g 10.0.0.7:80 node=h7",
 			"key " + keyspace.Health + `default/web/g {"status":"PASSING","provisional":["http"]}`,
@@ -45,6 +47,7 @@ func TestServiceWaitCountsOnlyHealthyInstances(t *testing.T) {
 			{serviceWait{name: "web", count: 1, node: "h6"}, "f is CRITICAL (no disk)"},
 			{serviceWait{name: "web", count: 1, node: "h7"}, "g is SUSPECT"},
 			{serviceWait{name: "web", count: 1, node: "h8"}, "no instance is registered"},
+			{serviceWait{name: "web", count: 1, node: "h9"}, "h is DRAINING"},
 		} {
 			c.wait.ns, c.wait.timeout = "default", time.Second
 			_, err := c.wait.run(t.Context(), client, time.Second)

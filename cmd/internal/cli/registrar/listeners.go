@@ -12,9 +12,15 @@ import (
 
 // commandListeners returns the listeners of the command's processes, in any network namespace. If
 // some cannot be inspected, as after a change of user, each listener of the table that is not among
-// the earlier ones may be theirs.
-func commandListeners(table, earlier []sockets.Socket) (found []sockets.Socket) {
+// the earlier ones may be theirs. Daemons, which are orphans in another session, count only on request.
+func commandListeners(table, earlier []sockets.Socket, withDaemons bool) (found []sockets.Socket) {
 	all, known := procinfo.List()
+	if !withDaemons {
+		self, _ := procinfo.Read(os.Getpid())
+		all = slices.DeleteFunc(all, func(p procinfo.Process) bool {
+			return p.Parent == self.ID && p.Session != self.Session
+		})
+	}
 	for _, p := range offspring(all, os.Getpid()) {
 		held, err := sockets.HeldBy(p.ID, slices.Concat(table, sockets.ForeignListeners(p.ID)))
 		found = append(found, held...)

@@ -147,7 +147,7 @@ func (c *portCheck) lookLocked() probe.Result {
 	c.mu.held = slices.DeleteFunc(c.mu.held, func(s sockets.Socket) bool { return !slices.Contains(table, s) })
 	c.mu.last = c.judgeLocked(table)
 	if !c.mu.last.Status.Serving() {
-		c.mu.held = commandListeners(table, c.earlier)
+		c.mu.held = commandListeners(table, c.earlier, false)
 		c.mu.last = c.judgeLocked(table)
 	}
 	return c.mu.last
@@ -170,13 +170,16 @@ func (c *portCheck) judgeLocked(table []sockets.Socket) probe.Result {
 
 	var open []uint16
 	for _, s := range counted {
-		open = append(open, s.Addr.Port())
+		// Another port cannot stand for a translated one if no caller can reach it, like a debugger's.
+		if slices.Contains(c.mu.rule.ports, s.Addr.Port()) || !isPrivate(s.Addr.Addr(), c.mu.network) {
+			open = append(open, s.Addr.Port())
+		}
 	}
 	res := c.mu.rule.judge(open, time.Now())
 	for _, port := range c.mu.rule.awaited {
 		if listener, ok := c.misplacedLocked(port, counted); ok {
 			return refused("the command listens on %s, but the registered address %s refuses connections; "+
-				"make it listen on that address, or change --addr", listener.Addr, c.mu.host)
+				"make it listen on that address, or name the port admin if no caller needs it", listener.Addr, c.mu.host)
 		}
 	}
 	return res

@@ -31,6 +31,11 @@ func reaches(local, listener netip.Addr) bool {
 	return listener == local || listener == netip.IPv6Unspecified() || (listener.IsUnspecified() && local.Is4())
 }
 
+// isPrivate reports whether no connection to the given local addresses can be translated to a listener.
+func isPrivate(listener netip.Addr, local []netip.Addr) bool {
+	return listener.IsLoopback() && len(local) > 0 && !slices.ContainsFunc(local, routesToLoopback)
+}
+
 // refuses reports whether callers' connections to a local address are refused, although the port
 // listens on another. A connection shows whether they are translated, unless only those from other
 // hosts are. The kernel translates those to a loopback address only if it is told to.

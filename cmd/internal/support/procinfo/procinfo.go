@@ -15,8 +15,8 @@ const settleTime = 250 * time.Millisecond
 
 // A Process is the state of a process at the time when it was read.
 type Process struct {
-	ID, Parent, Group int
-	Name              string
+	ID, Parent, Group, Session int
+	Name                       string
 
 	read    time.Time
 	started uint64 // distinguishes processes that get the same ID
@@ -67,8 +67,8 @@ func Read(pid int) (Process, bool) {
 		return value
 	}
 	return Process{
-		ID: pid, Parent: int(field(4)), Group: int(field(5)), Name: rest[:end], started: field(22),
-		read: time.Now(), asleep: fields[0] == "S",
+		ID: pid, Parent: int(field(4)), Group: int(field(5)), Session: int(field(6)), Name: rest[:end],
+		started: field(22), read: time.Now(), asleep: fields[0] == "S",
 		// The state is that of the main thread, which others may outlive.
 		zombie:  fields[0] == "Z" && field(20) <= 1,
 		blocked: field(32), ignored: field(33), caught: field(34),

@@ -10,7 +10,7 @@ import (
 
 func TestASidecarListsOnlyAnAddressThatAcceptsConnections(t *testing.T) {
 	slot.Parallel(t)
-	prereq.Programs(t, "python3", "dig")
+	prereq.Programs(t, "python3", "dig", "curl")
 	cluster.WithNetwork(t, "", func(p *cluster.Production) {
 		h := p.AddHost("h1", "10.0.0.31")
 		h.Run("muster server --data-dir member > /dev/null 2>&1 &")
@@ -36,13 +36,21 @@ func TestASidecarListsOnlyAnAddressThatAcceptsConnections(t *testing.T) {
 		awaitRefusal("other", "10.9.0.1:8002")
 		h.Await(isListed("wildcard"))
 
+		// Neither a debugger's port nor a detached helper's stands for the registered one.
+		h.Run("muster registrar run --data-dir debugged --name debugged --addr " + h.Addr + " --port 8004 -- sh -c '" +
+			"setsid -f " + serve("9101", "0.0.0.0") + "; exec " + serve("9229", "127.0.0.1") + "' > /dev/null 2>&1 &")
+		h.Await("curl -fs 127.0.0.1:9229 && curl -fs 127.0.0.1:9101")
+
 		// Another program on the registered address stands for a proxy.
 		h.Run(serve("8001", h.Addr) + " > /dev/null 2>&1 & echo $! > proxy")
 		h.Await(isListed("loopback"))
 		h.Run("kill $(cat proxy)")
 		awaitRefusal("loopback", "127.0.0.1:8001")
 
+		h.Await("muster ctl service show debugged | grep 'STARTING.*nothing listens on port 8004'")
+
 		h.Run("echo 1 > /proc/sys/net/ipv4/conf/all/route_localnet")
 		h.Await(isListed("loopback"))
+		h.Await(isListed("debugged"))
 	})
 }

@@ -18,8 +18,6 @@ import (
 type definition struct {
 	instance registry.Instance
 	checks   map[string]registry.Check
-	// thresholds holds each check's rise and fall as configured, without the defaults.
-	thresholds map[string]thresholds
 	// The field "unresolved" is set while the instance's address is unknown. The stored record is
 	// then left unchanged.
 	unresolved      bool
@@ -33,8 +31,6 @@ type definition struct {
 	heldBack   string            // why the instance is not registered; see Registrar.HoldBack
 	defaultID  bool              // the configuration gives no ID
 }
-
-type thresholds struct{ rise, fall int }
 
 func (d *definition) source() string { return cmp.Or(d.instance.Source, "config") }
 
@@ -142,7 +138,7 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 		instance: in, checks: map[string]registry.Check{}, spec: spec,
 		deregisterAfter: s.DeregisterAfter, registrant: s.Registrant, defaultID: s.defaultID,
 	}
-	d.definers, d.ownLimits, d.thresholds = map[string]string{}, map[string]time.Duration{}, map[string]thresholds{}
+	d.definers, d.ownLimits = map[string]string{}, map[string]time.Duration{}
 	for k := range s.Checks {
 		ch, err := s.Checks[k].toCheck(&in)
 		if err == nil {
@@ -157,7 +153,6 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 			return definition{}, fmt.Errorf("checks[%d]: %w", k, err)
 		}
 		d.checks[ch.ID], d.order = ch, append(d.order, ch.ID)
-		d.thresholds[ch.ID] = thresholds{s.Checks[k].Rise, s.Checks[k].Fall}
 		if given := s.Checks[k].Consul; given != nil {
 			d.ownLimits[ch.ID] = given.DeregisterAfter
 		}

@@ -361,8 +361,6 @@ func checksOf(defs map[registry.Ref]definition) map[probe.Key]registry.Check {
 	out := map[probe.Key]registry.Check{}
 	for ref, d := range defs {
 		for id, c := range d.checks {
-			// The runner distinguishes default thresholds from explicit ones.
-			c.Rise, c.Fall = d.thresholds[id].rise, d.thresholds[id].fall
 			if !d.unresolved || c.Kind == registry.CheckTTL {
 				out[probe.Key{Instance: ref, Check: id}] = c
 			}

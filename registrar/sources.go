@@ -265,7 +265,7 @@ func (r *Registrar) defineService(cfg *Config, source string, s ServiceConfig) (
 }
 
 // addressAge is how long a resolved address is cached.
-const addressAge = 30 * time.Second
+const addressAge = registry.AddrAge
 
 // resolveAddrs resolves the addresses that services need. It is called repeatedly, because an
 // interface may get its address late or change it. If a lookup fails, the previous address is kept.

@@ -179,7 +179,8 @@ func (c *portCheck) judgeLocked(table []sockets.Socket) probe.Result {
 	for _, port := range c.mu.rule.awaited {
 		if listener, ok := c.misplacedLocked(port, counted); ok {
 			return refused("the command listens on %s, but the registered address %s refuses connections; "+
-				"make it listen on that address, or name the port admin if no caller needs it", listener.Addr, c.mu.host)
+				"make it listen on that address, or name the port admin if no caller needs it",
+				listener.Addr, c.mu.host)
 		}
 	}
 	return res

@@ -85,7 +85,10 @@ func (s *Stepper) isConfirmedBy(from, term uint64) bool {
 // leader has applied the changes of earlier terms, so only its own can be pending.
 func (s *Stepper) formsQuorumWith(id uint64) bool {
 	if s.changes.pending {
-		return simbug.On(simbug.PairWhileChanging)
+		if simbug.On(simbug.PairWhileChanging) {
+			return true
+		}
+		return false
 	}
 
 	conf := s.cfg.View().ConfState

@@ -53,6 +53,7 @@ func TestADefinitionIsNeverHalfRead(t *testing.T) {
 			`{"id": "db", "datacenter": "dc1", "check": ` + check + `}`:     `"id"`,
 			`{"service_name": "db", "check": ` + check + `}`:                `"service_name"`,
 			`{"name": "db", "services": [], "check": ` + check + `}`:        `"name"`,
+			`{"_service": {"name": "db"}, "check": ` + check + `}`:          `"_service"`,
 			`{"srv": {"name": "db"}, "check": ` + check + `}`:               `"srv"`,
 			`{` + db + `, "chekcs": [` + check + `]}`:                       `"chekcs"`,
 			`{` + db + `, "cheks": {"up": ` + check + `}}`:                  `"cheks"`,

@@ -19,7 +19,8 @@ func findStray(tree map[string]any, unknown []string, hasService bool) error {
 	var blocks, fields []string
 	for _, key := range unknown {
 		switch name := fieldName(key); {
-		case strings.HasPrefix(key, "_"): // JSON has no other comments
+		// JSON has no other comments. But a service that is commented out would leave its check behind.
+		case strings.HasPrefix(key, "_") && (hasService || (name != "name" && !isMisspelledBlock(name))):
 		case hasService && (name == "name" || name == "notes"): // they only describe the file
 		case hasField[Check](name) || hasField[Service](strings.TrimPrefix(name, "service")):
 			fields = append(fields, key)

@@ -50,10 +50,8 @@ func (d daemonCheck) judge(wasListed bool, logger *slog.Logger) error {
 // leftListener returns a registered port on which one of the command's processes listens.
 func (d daemonCheck) leftListener() (port uint16, ok bool) {
 	table, _ := sockets.Listeners() // see newDaemonCheck
-	for _, s := range commandListeners(table, d.earlier, true) {
-		if slices.Contains(d.ports, s.Addr.Port()) {
-			return s.Addr.Port(), true
-		}
+	if found := listenersOn(d.ports, table, d.earlier); len(found) > 0 {
+		return found[0].Addr.Port(), true
 	}
 	return 0, false
 }

@@ -39,6 +39,12 @@ func commandListeners(table, earlier []sockets.Socket, withDaemons bool) (found 
 	return found
 }
 
+// listenersOn returns the listeners of the command's processes and daemons on the given ports.
+func listenersOn(ports []uint16, table, earlier []sockets.Socket) []sockets.Socket {
+	isOther := func(s sockets.Socket) bool { return !slices.Contains(ports, s.Addr.Port()) }
+	return slices.DeleteFunc(commandListeners(table, earlier, true), isOther)
+}
+
 // offspring returns the descendants of a process. Those of the sidecar include the command's
 // orphans, because it adopts them.
 func offspring(all []procinfo.Process, root int) (found []procinfo.Process) {

@@ -147,7 +147,8 @@ func (c *portCheck) lookLocked() probe.Result {
 	c.mu.held = slices.DeleteFunc(c.mu.held, func(s sockets.Socket) bool { return !slices.Contains(table, s) })
 	c.mu.last = c.judgeLocked(table)
 	if !c.mu.last.Status.Serving() {
-		c.mu.held = commandListeners(table, c.earlier, false)
+		// A daemon's other ports do not stand for the registered ones.
+		c.mu.held = append(commandListeners(table, c.earlier, false), listenersOn(c.mu.rule.ports, table, c.earlier)...)
 		c.mu.last = c.judgeLocked(table)
 	}
 	return c.mu.last
@@ -179,7 +180,7 @@ func (c *portCheck) judgeLocked(table []sockets.Socket) probe.Result {
 	for _, port := range c.mu.rule.awaited {
 		if listener, ok := c.misplacedLocked(port, counted); ok {
 			return refused("the command listens on %s, but the registered address %s refuses connections; "+
-				"make it listen on that address, or name the port admin if no caller needs it",
+				"make it listen there, change --addr, or name a second port admin if no caller needs it",
 				listener.Addr, c.mu.host)
 		}
 	}

@@ -84,10 +84,10 @@ func (s *Stepper) isConfirmedBy(from, term uint64) bool {
 // formsQuorumWith reports whether this leader and the given member are a quorum. An established
 // leader has applied the changes of earlier terms, so only its own can be pending.
 func (s *Stepper) formsQuorumWith(id uint64) bool {
+	if simbug.On(simbug.PairWhileChanging) && s.changes.pending {
+		return true
+	}
 	if s.changes.pending {
-		if simbug.On(simbug.PairWhileChanging) {
-			return true
-		}
 		return false
 	}
 

@@ -18,7 +18,7 @@ const maxTTLWait = 30 * time.Second
 
 // drain takes the instances out of traffic, and returns when their clients have had time to move.
 func (l *shutdown) drain(ctx context.Context) error {
-	if !l.policy.followsTTL || len(l.reg.Status().Registered) == 0 {
+	if !l.policy.followsTTL {
 		return l.reg.Drain(ctx)
 	}
 
@@ -31,7 +31,11 @@ func (l *shutdown) drain(ctx context.Context) error {
 	defer reading.Wait()
 	defer cancel()
 	reading.Go(func() { expiry, unknown = l.reg.DNSExpiry(ctx) })
-	if err := l.reg.Drain(ctx); err != nil {
+
+	// The status lags behind the cluster, so an instance may show as listed only after its drain.
+	isListed := func() bool { return len(l.reg.Status().Registered) > 0 }
+	wasListed := isListed()
+	if err := l.reg.Drain(ctx); err != nil || (!wasListed && !isListed()) {
 		return err
 	}
 	reading.Wait()

@@ -104,12 +104,10 @@ func budgetStatus(err error) error {
 
 // turn waits for a concurrency slot if the call will examine more than fewKeys keys.
 func (l *limits) turn(ctx context.Context, keys int64) (leave func(), err error) {
-	if keys > fewKeys {
-		l.guard.onLongWork()
-	}
 	if keys <= fewKeys || l.exempt(ctx) {
 		return func() {}, nil
 	}
+	l.guard.onLongWork()
 	leave, err = l.scans.Enter(ctx, l.account(ctx))
 	return leave, budgetStatus(err)
 }

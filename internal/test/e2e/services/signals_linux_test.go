@@ -42,11 +42,12 @@ while True:
         say("job read", open("/dev/tty").readline().strip())
         continue
     last = n in (s.SIGINT, s.SIGTERM) or n == s.SIGQUIT and os.path.exists("fatal")
+    orphaned = child.poll() is not None  # once the signal is reported, a Ctrl-C may end the child
     say("got", n.name)
     if last:
         child.kill()
         os._exit(7)
-    if child.poll() is not None:
+    if orphaned:
         say("got ORPHANED")
 `
 

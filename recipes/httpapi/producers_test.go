@@ -23,6 +23,8 @@ func TestProducersAreSeparateBoundedAndReleasedWhenIdle(t *testing.T) {
 		wantCached := func(n int) {
 			t.Helper()
 			synctest.Wait()
+			ps.mu.Lock()
+			defer ps.mu.Unlock()
 			if got := ps.queues.Len(); got != n {
 				t.Fatalf("%d queues are cached, want %d", got, n)
 			}

@@ -236,7 +236,7 @@ func (r *Registrar) possibleNames(keeps func(registry.Ref) bool) (names []regist
 // reserve turns w into a record that holds its ID and gets no traffic.
 func (w *desiredRecord) reserve() {
 	if w.instance.State != registry.StateStarting {
-		w.instance.State, w.instance.FollowsDrain = registry.StateStarting, false
+		w.instance.State, w.instance.FollowsDrain, w.instance.AgentDrained = registry.StateStarting, false, false
 		w.health = &registry.Health{Status: registry.StatusCritical, Reason: "waiting for the program to start"}
 	}
 	w.failed = false // the program has not run yet

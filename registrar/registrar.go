@@ -34,7 +34,7 @@ type Options struct {
 	Parallel int
 	// ResumeDrain makes the registrar continue a drain that the previous process began and did not
 	// end with Close or Undrain. It has no effect if the host has rebooted since. It requires a
-	// lease file.
+	// lease file. Such a drain is no stop, and the instances' records say so.
 	ResumeDrain bool
 	// AppendPorts gives an instance with a default ID the ID NODE-NAME-PORT if another copy of the
 	// service has NODE-NAME. Services and Checks, and the argument of Report, keep the default ID.
@@ -84,6 +84,7 @@ type Registrar struct {
 	wake    chan struct{}
 	rights  <-chan struct{} // Options.Rights
 	onHeld  func(id int64)  // Options.OnHeld; may be nil
+	resumes bool            // Options.ResumeDrain
 	cancel  context.CancelFunc
 	ended   chan struct{} // closed when the reconciler's goroutine has ended
 
@@ -187,7 +188,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	}
 	r := &Registrar{store: opts.Store, logger: opts.Logger, file: file, wake: make(chan struct{}, 1), ended: make(chan struct{})}
 	r.mayFollow, r.observe, r.started = opts.MayFollow, opts.OnLease, make(chan struct{})
-	r.rights, r.onHeld = opts.Rights, opts.OnHeld
+	r.rights, r.onHeld, r.resumes = opts.Rights, opts.OnHeld, opts.ResumeDrain
 	r.opened, r.mu.cfg, r.mu.provided = time.Now(), cfg, map[registry.CheckKind]probeFunc{}
 	r.defining.sources, r.defining.addrs = map[string]map[registry.Ref]ServiceConfig{}, map[string]string{}
 	r.defining.holds, r.defining.leaving = map[string]map[string]string{}, map[registry.Ref]definition{}

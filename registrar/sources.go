@@ -334,6 +334,8 @@ func (r *Registrar) desiredRecords(draining bool) map[registry.Ref]desiredRecord
 			t.start = h.start
 		}
 		w.instance.StartUnixMS, w.copyName = t.start, rc.copies.target(defs[ref], defs)
+		w.instance.AgentDrained = draining && r.resumes && w.instance.State == registry.StateDraining &&
+			defs[ref].instance.State != registry.StateDraining
 		if node := rc.hostAgent.Node; node != "" {
 			w.instance.Node, w.instance.Owner = node, rc.lease.owner
 		}

@@ -199,6 +199,10 @@ func (i *Instance) Encode() []byte {
 		e.key("follows_drain")
 		e.b = append(e.b, "true"...)
 	}
+	if i.AgentDrained {
+		e.key("agent_drained")
+		e.b = append(e.b, "true"...)
+	}
 	e.uint("dns_ttl_hint", uint64(i.DNSTTLHint)) // last, as in the stored records, whose bytes are compared
 	e.close(i.unknown)
 	return e.b

@@ -131,6 +131,9 @@ type Instance struct {
 	// FollowsDrain is set if the instance is draining only because the targets of an alias check are
 	// drained. Unlike a shutdown, that may last.
 	FollowsDrain bool
+	// AgentDrained is set if the instance is draining only because the agent that registers it is
+	// drained. That, too, may last.
+	AgentDrained bool
 	// DNSTTLHint, if not 0, asks DNS servers for a TTL of at most this many seconds, so that cached
 	// answers expire while the instance drains. The smallest hint of a service's instances applies
 	// to the whole service, unless its policy or the DNS server's configuration sets a TTL.

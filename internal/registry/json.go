@@ -32,6 +32,7 @@ type storedInstance struct {
 	Locality     storedLocality    `json:"locality"`
 	State        storedState       `json:"state"`
 	FollowsDrain bool              `json:"follows_drain"`
+	AgentDrained bool              `json:"agent_drained"`
 	DNSTTLHint   uint32            `json:"dns_ttl_hint" alias:"dnsTtlHint"`
 	StartUnixMS  int64             `json:"start_unix_ms" alias:"startUnixMs"`
 	Epoch        uint64            `json:"epoch"`
@@ -103,9 +104,9 @@ func DecodeInstance(ref Ref, data []byte) (Instance, error) {
 		Locality: Locality{
 			Region: l.Region, Zone: l.Zone, Host: l.Host, Labels: l.Labels, unknown: unknownText(l.Unknown),
 		},
-		State: s.State.state, newerState: s.State.newer, FollowsDrain: s.FollowsDrain, DNSTTLHint: s.DNSTTLHint,
-		StartUnixMS: s.StartUnixMS, Epoch: s.Epoch, Owner: s.Owner, Hostname: s.Hostname, Source: s.Source,
-		OriginalName: s.OriginalName, OriginalID: s.OriginalID, Consul: string(s.Consul),
+		State: s.State.state, newerState: s.State.newer, FollowsDrain: s.FollowsDrain, AgentDrained: s.AgentDrained,
+		DNSTTLHint: s.DNSTTLHint, StartUnixMS: s.StartUnixMS, Epoch: s.Epoch, Owner: s.Owner, Hostname: s.Hostname,
+		Source: s.Source, OriginalName: s.OriginalName, OriginalID: s.OriginalID, Consul: string(s.Consul),
 		unknown: unknownText(s.Unknown),
 	}
 	for _, e := range s.Endpoints.list {

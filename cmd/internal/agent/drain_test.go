@@ -106,6 +106,28 @@ func TestADrainCoversTheNodeUntilItIsCancelledOrTheAgentStarts(t *testing.T) {
 	f.wantFailure("the drain is not complete", "drain", "--wait")
 }
 
+func TestInstancesSayThatTheirAgentIsDrained(t *testing.T) {
+	f := newFixture(t)
+	f.start(withPrograms + `services:
+  - {name: web, ports: {http: 80}}
+  - {name: old, ports: {http: 81}, draining: true}
+`)
+	f.awaitReady()
+	own := func(svc string) registry.Instance {
+		return f.instance(registry.Ref{NS: "default", Svc: svc, ID: "h1-" + svc})
+	}
+
+	f.wantOutput("drained", "drain", "--wait")
+	if web, old := own("web"), own("old"); !web.AgentDrained || old.AgentDrained {
+		t.Errorf("AgentDrained is %t for web and %t for old, which drains itself", web.AgentDrained, old.AgentDrained)
+	}
+	f.wantOutput("drain cancelled", "drain", "--cancel")
+	f.await("web is back", func() bool {
+		web := own("web")
+		return web.State != registry.StateDraining && !web.AgentDrained
+	})
+}
+
 func TestTheDrainsOfAnAgentAndAnOperatorAreIndependent(t *testing.T) {
 	f := newFixture(t)
 	f.start(withPrograms)

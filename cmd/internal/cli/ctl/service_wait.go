@@ -140,8 +140,8 @@ func (w *serviceWait) obstacle(r registry.Record) string {
 	}
 
 	if w.node != "" {
-		// An instance that drains on its own is stopping, unless 'agent drain' is the cause.
-		isDrained := r.Override.IsAgentDrain() || r.Instance.FollowsDrain
+		// An instance that drains for no other reason is stopping.
+		isDrained := r.Instance.AgentDrained || r.Instance.FollowsDrain
 		if isDrained && r.Instance.State == registry.StateDraining {
 			r.Instance.State = registry.StateUp
 		}

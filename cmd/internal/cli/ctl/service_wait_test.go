@@ -22,6 +22,7 @@ func TestServiceWaitCountsOnlyHealthyInstances(t *testing.T) {
 			`inst web/d 10.0.0.4:80 node=h4 {"state":"DRAINING"}`,
 			`inst web/e 10.0.0.5:80 node=h5 {"state":"DRAINING"}`,
 			`ovr web/e {"admin":"drain","by":"muster agent drain"}`,
+			`inst web/i 10.0.0.10:80 node=h10 {"state":"DRAINING","agent_drained":true}`, `ovr web/i {"admin":"drain"}`,
 			`inst web/h 10.0.0.9:80 node=h9 {"state":"DRAINING"}`, `ovr web/h {"admin":"drain"}`,
 			"inst web/f 10.0.0.6:80 node=h6", `ovr web/f {"admin":"drain"}`, "health web/f CRITICAL no disk",
 			"inst web/g 10.0.0.7:80 node=h7",
@@ -43,11 +44,12 @@ func TestServiceWaitCountsOnlyHealthyInstances(t *testing.T) {
 			{serviceWait{name: "web", count: 1, node: "h2"}, "b is STARTING (status 503)"},
 			{serviceWait{name: "web", count: 1, node: "h3"}, ""},
 			{serviceWait{name: "web", count: 1, node: "h4"}, "d is DRAINING"},
-			{serviceWait{name: "web", count: 1, node: "h5"}, ""},
+			{serviceWait{name: "web", count: 1, node: "h5"}, "e is DRAINING"},
 			{serviceWait{name: "web", count: 1, node: "h6"}, "f is CRITICAL (no disk)"},
 			{serviceWait{name: "web", count: 1, node: "h7"}, "g is SUSPECT"},
 			{serviceWait{name: "web", count: 1, node: "h8"}, "no instance is registered"},
 			{serviceWait{name: "web", count: 1, node: "h9"}, "h is DRAINING"},
+			{serviceWait{name: "web", count: 1, node: "h10"}, ""},
 		} {
 			c.wait.ns, c.wait.timeout = "default", time.Second
 			_, err := c.wait.run(t.Context(), client, time.Second)

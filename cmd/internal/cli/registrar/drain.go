@@ -44,7 +44,7 @@ func (l *shutdown) drain(ctx context.Context) error {
 	}
 
 	delay := *l.reg.Config().Drain.Delay
-	wait := ttlWait(delay, expiry, isContainersCommand())
+	wait := ttlWait(delay, expiry, isContainersCommand() || isSupervisordsCommand())
 	if wait < expiry {
 		l.logger.Warn("cached DNS answers will outlast the drain; lower the service's DNS TTL, "+
 			"or set --drain-delay and allow that much more time for the stop", "drain", wait, "needed", expiry)
@@ -56,14 +56,16 @@ func (l *shutdown) drain(ctx context.Context) error {
 	return nil
 }
 
-// ttlWait returns how long a drain lasts if cached answers expire after expiry. A container gets no
-// more than the delay, because `docker stop` kills it after ten seconds.
-func ttlWait(delay, expiry time.Duration, inContainer bool) time.Duration {
-	if inContainer {
+// ttlWait returns how long a drain lasts if cached answers expire after expiry. It is no more than
+// the delay where a kill follows after ten seconds, as with `docker stop` and supervisord.
+func ttlWait(delay, expiry time.Duration, isKilledSoon bool) time.Duration {
+	if isKilledSoon {
 		return delay
 	}
 	return max(delay, min(expiry, maxTTLWait))
 }
+
+func isSupervisordsCommand() bool { return os.Getenv("SUPERVISOR_ENABLED") != "" }
 
 // hostPIDNamespace names the kernel's initial PID namespace, whose inode number is fixed.
 const hostPIDNamespace = "pid:[4026531836]"

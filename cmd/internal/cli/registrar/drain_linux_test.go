@@ -32,11 +32,12 @@ func TestTheDrainWaitsForADNSTTLThatTheServiceHasSet(t *testing.T) {
 		"an explicit flag": {flags: "--drain-delay=2s"},
 		"PID 1":            {prefix: container, warns: true},
 		"under an init":    {prefix: container + "timeout 600", warns: true},
+		"supervisord":      {prefix: "env SUPERVISOR_ENABLED=1", warns: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			slot.Parallel(t)
 			prereq.Programs(t, "timeout")
-			if c.warns {
+			if strings.HasPrefix(c.prefix, container) {
 				prereq.Namespaces(t)
 			}
 			s := startServer(t)

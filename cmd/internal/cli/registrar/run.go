@@ -51,8 +51,8 @@ PostgreSQL. A second signal skips the delay, and a third kills the command. SIGH
 If the command handles SIGUSR1 or SIGUSR2, that signal spares the children that do not.
 
 A delay under 6s lowers the default DNS TTL, so that cached answers expire before the command stops. If the service
-has set a TTL, the default delay grows to match it, up to 30s. As PID 1 or under a container's init, the registrar
-only warns about such a TTL, because 'docker stop' kills after 10s.
+has set a TTL, the default delay grows to match it, up to 30s. As PID 1, or under a container's init or
+supervisord, the registrar only warns about such a TTL, because 'docker stop' and supervisord kill after 10s.
 
 The registrar can run as PID 1 of a container. A systemd unit needs KillMode=mixed and SuccessExitStatus=143.
 With Type=notify, the unit is ready once the instance is registered and its checks pass, and so are /readyz and

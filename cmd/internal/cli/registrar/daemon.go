@@ -50,7 +50,7 @@ func (d daemonCheck) judge(wasListed bool, logger *slog.Logger) error {
 // leftListener returns a registered port on which one of the command's processes listens.
 func (d daemonCheck) leftListener() (port uint16, ok bool) {
 	table, _ := sockets.Listeners() // see newDaemonCheck
-	if found := listenersOn(d.ports, table, d.earlier); len(found) > 0 {
+	if found := onPorts(d.ports, commandListeners(d.ports, table, d.earlier)); len(found) > 0 {
 		return found[0].Addr.Port(), true
 	}
 	return 0, false

@@ -12,17 +12,20 @@ import (
 
 // commandListeners returns the listeners of the command's processes, in any network namespace. If
 // some cannot be inspected, as after a change of user, each listener of the table that is not among
-// the earlier ones may be theirs. Daemons, which are orphans in another session, count only on request.
-func commandListeners(table, earlier []sockets.Socket, withDaemons bool) (found []sockets.Socket) {
+// the earlier ones may be theirs. Daemons, which are orphans in another session, count only with the
+// registered ports.
+func commandListeners(registered []uint16, table, earlier []sockets.Socket) (found []sockets.Socket) {
 	all, known := procinfo.List()
-	if !withDaemons {
-		self, _ := procinfo.Read(os.Getpid())
-		all = slices.DeleteFunc(all, func(p procinfo.Process) bool {
-			return p.Parent == self.ID && p.Session != self.Session
-		})
-	}
+	self, _ := procinfo.Read(os.Getpid())
+	attached := offspring(slices.DeleteFunc(slices.Clone(all), func(p procinfo.Process) bool {
+		return p.Parent == self.ID && p.Session != self.Session
+	}), os.Getpid())
+
 	for _, p := range offspring(all, os.Getpid()) {
 		held, err := sockets.HeldBy(p.ID, slices.Concat(table, sockets.ForeignListeners(p.ID)))
+		if !slices.ContainsFunc(attached, p.Is) {
+			held = onPorts(registered, held)
+		}
 		found = append(found, held...)
 		known = known && (!errors.Is(err, fs.ErrPermission) || !p.Running())
 	}
@@ -39,10 +42,9 @@ func commandListeners(table, earlier []sockets.Socket, withDaemons bool) (found 
 	return found
 }
 
-// listenersOn returns the listeners of the command's processes and daemons on the given ports.
-func listenersOn(ports []uint16, table, earlier []sockets.Socket) []sockets.Socket {
-	isOther := func(s sockets.Socket) bool { return !slices.Contains(ports, s.Addr.Port()) }
-	return slices.DeleteFunc(commandListeners(table, earlier, true), isOther)
+// onPorts returns those listeners that have one of the ports. It changes the slice.
+func onPorts(ports []uint16, listeners []sockets.Socket) []sockets.Socket {
+	return slices.DeleteFunc(listeners, func(s sockets.Socket) bool { return !slices.Contains(ports, s.Addr.Port()) })
 }
 
 // offspring returns the descendants of a process. Those of the sidecar include the command's

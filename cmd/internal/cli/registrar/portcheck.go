@@ -147,8 +147,7 @@ func (c *portCheck) lookLocked() probe.Result {
 	c.mu.held = slices.DeleteFunc(c.mu.held, func(s sockets.Socket) bool { return !slices.Contains(table, s) })
 	c.mu.last = c.judgeLocked(table)
 	if !c.mu.last.Status.Serving() {
-		// A daemon's other ports do not stand for the registered ones.
-		c.mu.held = append(commandListeners(table, c.earlier, false), listenersOn(c.mu.rule.ports, table, c.earlier)...)
+		c.mu.held = commandListeners(c.mu.rule.ports, table, c.earlier)
 		c.mu.last = c.judgeLocked(table)
 	}
 	return c.mu.last

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/musterhq/muster/cmd/internal/support/procinfo"
+	"github.com/musterhq/muster/internal/process/reaper"
 )
 
 const getTermios, setTermios = unix.TCGETS, unix.TCSETS
@@ -16,7 +17,7 @@ const getTermios, setTermios = unix.TCGETS, unix.TCSETS
 // adoptDescendants makes this process the parent of its orphaned descendants, and makes a child
 // with the attributes attr die with this process.
 func adoptDescendants(attr *syscall.SysProcAttr) {
-	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // only emulators lack it
+	reaper.Adopt()
 	attr.Pdeathsig = syscall.SIGKILL
 	setName(guardName)
 }

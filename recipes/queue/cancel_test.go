@@ -138,6 +138,22 @@ func TestExpediteChangesOnlyDelayedItems(t *testing.T) {
 	})
 }
 
+func TestExpediteSkipsAnUnreadableItem(t *testing.T) {
+	run(t, "and names it", func(r *rig) {
+		ids := r.putLater("abc")
+		for _, kv := range r.keys("q/held/") {
+			if strings.HasSuffix(kv.Key, ids[1]) {
+				r.set(kv.Key, "?")
+			}
+		}
+
+		found, err := r.mine.Expedite(r.Context(), ids...)
+		r.equal(len(found), 2)
+		r.equal(strings.Contains(fmt.Sprint(err), ids[1]), true)
+		r.ready("a0c0")
+	})
+}
+
 func TestAWithdrawnItemHidesNoDueOne(t *testing.T) {
 	for _, letters := range []string{"a", "ab", "abc"} {
 		for name, withdraw := range map[string]func(*rig, string){

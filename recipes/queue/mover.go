@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,13 +23,15 @@ type mover struct {
 	from  []State          // an item in another state stays
 	found map[string]State // by ID, for the items that it has moved or that stay
 	lost  []string         // the IDs of the items whose keys it has to locate
+
+	unreadable error // names the first item that has stayed because it cannot be read
 }
 
-// run moves the items at the given keys, and the lost ones.
+// run moves the items at the given keys, and the lost ones. An unreadable item stops no other.
 func (m *mover) run(ctx context.Context, keys []string) error {
 	for {
 		if err := m.moveKeys(ctx, keys); err != nil || len(m.lost) == 0 {
-			return err
+			return cmp.Or(err, m.unreadable)
 		}
 
 		var err error
@@ -103,7 +106,8 @@ func (m *mover) plan(ctx context.Context, keys []string) (steps []step, later []
 		}
 		p := plannedMove{from: kv, to: m.to, rev: items[i].Header.Revision}
 		if p.state, err = decode(kv); err != nil && m.to != nowhere { // an unreadable item can be deleted
-			return nil, nil, err
+			m.unreadable = cmp.Or(m.unreadable, err)
+			continue
 		}
 
 		switch p.found, p.owner = m.stateOf(kv, holders[dir(key)]); {

@@ -54,6 +54,7 @@ func TestADefinitionIsNeverHalfRead(t *testing.T) {
 			`{"service_name": "db", "check": ` + check + `}`:                `"service_name"`,
 			`{"name": "db", "services": [], "check": ` + check + `}`:        `"name"`,
 			`{"_service": {"name": "db"}, "check": ` + check + `}`:          `"_service"`,
+			`{"_service_old": {"name": "db"}, "check": ` + check + `}`:      `"_service_old"`,
 			`{"srv": {"name": "db"}, "check": ` + check + `}`:               `"srv"`,
 			`{` + db + `, "chekcs": [` + check + `]}`:                       `"chekcs"`,
 			`{` + db + `, "cheks": {"up": ` + check + `}}`:                  `"cheks"`,
@@ -77,6 +78,7 @@ func TestSettingsAndCommentsMayAccompanyDefinitions(t *testing.T) {
 	onHost(t, func(h *host) {
 		h.write("web.json", `{"name": "the shop", "_meta": {"by": "x"}, "service": {"name": "web", "port": 1}}`)
 		h.write("node.json", `{"node_name": "h1", "ports": {"http": 8500}, "check_update_interval": "1m",
+			"_check": {"name": "disk", "ttl": "1s"}, "_service": "none on this host",
 			"newer": {"enabled": true, "interval": "1s"}, "check": {"name": "disk", "ttl": "5s"}}`)
 		h.keeps("web:1/0", "")
 		if checks := h.reg.NodeChecks(); len(checks) != 1 {

@@ -19,8 +19,11 @@ func findStray(tree map[string]any, unknown []string, hasService bool) error {
 	var blocks, fields []string
 	for _, key := range unknown {
 		switch name := fieldName(key); {
-		// JSON has no other comments. But a service that is commented out would leave its check behind.
-		case strings.HasPrefix(key, "_") && (hasService || (name != "name" && !isMisspelledBlock(name))):
+		case strings.HasPrefix(key, "_"): // JSON has no other comments
+			// A service that is commented out would leave its check behind.
+			if !hasService && strings.Contains(name, "service") && holdsDefinition(tree[key]) {
+				blocks = append(blocks, key)
+			}
 		case hasService && (name == "name" || name == "notes"): // they only describe the file
 		case hasField[Check](name) || hasField[Service](strings.TrimPrefix(name, "service")):
 			fields = append(fields, key)

@@ -142,6 +142,9 @@ func (g *Governor) Tick() {
 		g.longUntil = now.Add(longTime)
 	}
 	m := mode{g.policy.observe(elapsed, used, runnable, allocated-before), urgent}
+	if g.heap != nil && !m.light {
+		g.heap.noteScanned()
+	}
 	second := m.light && m.urgent && now.Before(g.longUntil)
 	if g.second.Swap(second) != second || m != g.mode {
 		g.mode = m

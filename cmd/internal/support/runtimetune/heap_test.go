@@ -3,6 +3,8 @@ package runtimetune
 import (
 	"os"
 	"os/exec"
+	"runtime"
+	"runtime/debug"
 	"testing"
 )
 
@@ -35,6 +37,26 @@ func TestHeadroomGrowsWhileALoadLasts(t *testing.T) {
 			t.Errorf("%+v: the headroom is %d MiB", c, got)
 		}
 	}
+}
+
+// Under load, the cleanup that follows a collection may run after much garbage has been allocated.
+func TestGarbageDoesNotMakeAHeapLarge(t *testing.T) {
+	if !runsAlone(t) {
+		return
+	}
+	debug.SetGCPercent(-1)
+	store := make([]byte, 48<<20)
+	runtime.GC()
+	var h heap
+	h.noteScanned()
+
+	requests := make([]*byte, largeScan/4)
+	h.noteCollection()
+	if goal := readMetric("/gc/heap/goal:bytes"); goal > burstHeap+burstHeadroom {
+		t.Errorf("with 48 MiB in use, the heap may grow to %d MiB", goal>>20)
+	}
+	runtime.KeepAlive(store)
+	runtime.KeepAlive(requests)
 }
 
 func TestALargeHeapsHeadroomFitsInMemory(t *testing.T) {

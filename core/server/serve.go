@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/core/access"
@@ -95,11 +96,19 @@ func (s *Server) listenForMetrics(h http.Handler) {
 	}
 }
 
+// isProbe reports whether a path is one of the health checks, which are frequent and never long.
+func isProbe(path string) bool {
+	first, _, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/")
+	return first == "health" || first == "livez" || first == "readyz"
+}
+
 // serveHTTP serves h on lis, with limits on the size of request headers and the time to send them.
 func (s *Server) serveHTTP(lis net.Listener, h http.Handler) {
 	if announce, next := s.cfg.OnLongWork, h; announce != nil {
 		h = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			announce()
+			if !isProbe(r.URL.Path) {
+				announce()
+			}
 			next.ServeHTTP(w, r)
 		})
 	}

@@ -152,7 +152,7 @@ func (g *Governor) Tick() {
 		go g.apply()
 	}
 	// Return unused memory to the operating system if the process is doing almost nothing. Under
-	// light load, do so only if much more than the normal headroom can be reclaimed. Requests would
+	// light load, do so only if more than the normal headroom can be reclaimed. Requests would
 	// need the headroom again, so returning it would only delay them.
 	idle, still := g.idle.reached(idleShare, elapsed, used), g.still.reached(stillShare, elapsed, used)
 	if g.heap != nil && (still || idle && g.heap.hasMuchGarbage()) {

@@ -39,6 +39,18 @@ func TestHeadroomGrowsWhileALoadLasts(t *testing.T) {
 	}
 }
 
+func TestOnlyABurstLeavesMuchGarbageInASmallHeap(t *testing.T) {
+	const mib = 1 << 20
+	if got := muchGarbage(50*mib, 5*mib); got >= burstHeadroom {
+		t.Errorf("a burst's garbage would stay, up to %d MiB", got/mib)
+	}
+	for live, scanned := range map[uint64]uint64{50 * mib: 5 * mib, 60 * mib: 16 * mib, 200 * mib: 5 * mib} {
+		if muchGarbage(live, scanned) <= sizedHeadroom(live, scanned, lightHeadroom) {
+			t.Errorf("with %d MiB in use, a light load's garbage would force collections", live/mib)
+		}
+	}
+}
+
 // Under load, the cleanup that follows a collection may run after much garbage has been allocated.
 func TestGarbageDoesNotMakeAHeapLarge(t *testing.T) {
 	if !runsAlone(t) {

@@ -54,7 +54,7 @@ func TestADefinitionIsNeverHalfRead(t *testing.T) {
 			`{"service_name": "db", "check": ` + check + `}`:                `"service_name"`,
 			`{"name": "db", "services": [], "check": ` + check + `}`:        `"name"`,
 			`{"_service": {"name": "db"}, "check": ` + check + `}`:          `"_service"`,
-			`{"_service_old": {"name": "db"}, "check": ` + check + `}`:      `"_service_old"`,
+			`{"_service_old": {"id": "db"}, "check": ` + check + `}`:        `"_service_old"`,
 			`{"srv": {"name": "db"}, "check": ` + check + `}`:               `"srv"`,
 			`{` + db + `, "chekcs": [` + check + `]}`:                       `"chekcs"`,
 			`{` + db + `, "cheks": {"up": ` + check + `}}`:                  `"cheks"`,

@@ -21,7 +21,7 @@ func findStray(tree map[string]any, unknown []string, hasService bool) error {
 		switch name := fieldName(key); {
 		case strings.HasPrefix(key, "_"): // JSON has no other comments
 			// A service that is commented out would leave its check behind.
-			if !hasService && strings.Contains(name, "service") && holdsDefinition(tree[key]) {
+			if _, isText := tree[key].(string); !isText && !hasService && strings.Contains(name, "service") {
 				blocks = append(blocks, key)
 			}
 		case hasService && (name == "name" || name == "notes"): // they only describe the file

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/support/procinfo"
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/sdk"
 )
 
 // maxTTLWait limits the wait for a DNS TTL. With the default --stop-timeout, the whole stop then
@@ -39,7 +40,8 @@ func (l *shutdown) drain(ctx context.Context) error {
 		return err
 	}
 	reading.Wait()
-	if unknown != nil && !errors.Is(unknown, context.Canceled) {
+	// A role that covers only the instances is valid, and most services set no TTL.
+	if unknown != nil && !errors.Is(unknown, context.Canceled) && !errors.Is(unknown, sdk.ErrPermissionDenied) {
 		l.logger.Warn("cannot read the service's DNS TTL, so the drain does not wait for it", "error", unknown)
 	}
 

@@ -18,7 +18,7 @@ type policyReader interface {
 // registrar's services, or for those of the other instances. That is the longest TTL that one of
 // them has set, and a second for the drain to reach the DNS servers. It is 0 if none has set a TTL.
 // With an error, the result covers the policies that were read. One that the registrar may not read
-// does not keep it from reading the others.
+// is no error, because a role may cover only instances, and most services set no TTL.
 func (r *Registrar) DNSExpiry(ctx context.Context, others ...registry.Ref) (expiry time.Duration, err error) {
 	policies, ok := r.store.(policyReader)
 	if !ok {
@@ -29,19 +29,16 @@ func (r *Registrar) DNSExpiry(ctx context.Context, others ...registry.Ref) (expi
 		services[registry.Ref{NS: ref.NS, Svc: ref.Svc}] = true
 	}
 
-	var denied error
 	for service := range services {
 		read, cancel := context.WithTimeout(ctx, storeTimeout)
 		policy, _, err := policies.GetService(read, service.NS, service.Svc)
 		cancel()
-		if errors.Is(err, sdk.ErrPermissionDenied) {
-			denied = err
-		} else if err != nil {
+		if err != nil && !errors.Is(err, sdk.ErrPermissionDenied) {
 			return expiry, err
 		}
 		if policy.DNSTTL != 0 {
 			expiry = max(expiry, time.Duration(policy.DNSTTL+1)*time.Second)
 		}
 	}
-	return expiry, denied
+	return expiry, nil
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/support/procinfo"
 	"github.com/musterhq/muster/internal/base/retry"
-	"github.com/musterhq/muster/sdk"
 )
 
 // maxTTLWait limits the wait for a DNS TTL. With the default --stop-timeout, the whole stop then
@@ -40,8 +39,7 @@ func (l *shutdown) drain(ctx context.Context) error {
 		return err
 	}
 	reading.Wait()
-	// A role that covers only the instances is valid, and most services set no TTL.
-	if unknown != nil && !errors.Is(unknown, context.Canceled) && !errors.Is(unknown, sdk.ErrPermissionDenied) {
+	if unknown != nil && !errors.Is(unknown, context.Canceled) {
 		l.logger.Warn("cannot read the service's DNS TTL, so the drain does not wait for it", "error", unknown)
 	}
 

@@ -96,21 +96,29 @@ func TestARelayedQueueHasOnlyItsCallersRights(t *testing.T) {
 // A queueLedger records the items that pass through the queue shop/jobs.
 type queueLedger struct {
 	last         atomic.Int64
-	put, handled sync.Map // the IDs of items, by value
+	backlog      atomic.Int64 // the acknowledged puts, less the handled values
+	put, handled sync.Map     // the IDs of items, by value
 }
 
+// produce keeps the backlog small, because on a busy machine puts outpace the workers.
 func (l *queueLedger) produce(ctx context.Context, q *queue.Queue) {
 	for retry.Sleep(ctx, 5*time.Millisecond) {
+		if l.backlog.Load() > 100 {
+			continue
+		}
 		value := fmt.Sprint(l.last.Add(1))
 		if ids, err := q.Put(ctx, queue.Message{Value: []byte(value)}); err == nil {
 			l.put.Store(value, ids[0])
+			l.backlog.Add(1)
 		}
 	}
 }
 
 func (l *queueLedger) consume(ctx context.Context, t *testing.T, q *queue.Queue) {
 	err := queue.Work(ctx, q, 8, func(_ context.Context, item *queue.Item) error {
-		if id, _ := l.handled.LoadOrStore(string(item.Value), item.ID); id != item.ID {
+		if id, seen := l.handled.LoadOrStore(string(item.Value), item.ID); !seen {
+			l.backlog.Add(-1)
+		} else if id != item.ID {
 			t.Errorf("the value %s was put twice, as %s and %s", item.Value, id, item.ID)
 		}
 		return nil

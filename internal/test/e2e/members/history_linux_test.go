@@ -64,7 +64,7 @@ func TestHistoryExplainsANight(t *testing.T) {
 			muster ctl user add carol:hunter2
 			muster ctl --user bob:secret host-group grant fleet --local-role support
 			muster ctl --user carol:hunter2 put greeting private-value || true
-			muster ctl --user carol:hunter3 get greeting || true
+			muster ctl --endpoints ` + p.Host("m1").URL() + ` --user carol:hunter3 get greeting || true
 			muster ctl --endpoints ` + m3.URL() + ` snapshot save copy.db
 			muster ctl pki export ca.age --passphrase-file ` + cluster.SafeDir + `/passphrase
 			muster ctl compaction "$(muster ctl get greeting -w json | jq .header.revision)"`)

@@ -90,12 +90,12 @@ func (s *State) Refuse(user string, key enroll.Digest) *enroll.Refusal {
 // identityOf returns the identity from which a user has its rights, or nil. If local is set, the
 // user stands for that host's local programs.
 func (s *State) identityOf(user string) (id *enroll.Identity, local bool) {
-	node, local := enroll.ParseLocalUser(user)
-	if !local {
+	l, local := enroll.ParseLocalUser(user)
+	if !local || l.UnixUser != "" {
 		return s.Identity(user), false
 	}
 	if _, ordinary := find(s.users, user); !ordinary {
-		if id = s.Identity(enroll.User(enroll.Agent, node)); id != nil && len(s.Resolve(id.Rights).LocalRoles) > 0 {
+		if id = s.Identity(enroll.User(enroll.Agent, l.Node)); id != nil && len(s.Resolve(id.Rights).LocalRoles) > 0 {
 			return id, true
 		}
 	}

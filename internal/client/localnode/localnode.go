@@ -3,6 +3,7 @@
 package localnode
 
 import (
+	"cmp"
 	"context"
 
 	"google.golang.org/grpc"
@@ -14,6 +15,7 @@ import (
 const (
 	nodeHeader       = "muster-node"
 	localRolesHeader = "muster-local-roles"
+	addrHeader       = "muster-node-addr"
 )
 
 // An Agent is what an agent tells the programs on its own host.
@@ -22,6 +24,9 @@ type Agent struct {
 	// LocalRoles is set if the caller acts with the host's local roles. The cluster then accepts no
 	// other node's name as the owner of its instances.
 	LocalRoles bool
+	// Addr is the address of the agent's own instances. It is set only on the agent's socket, and
+	// only once the agent knows it.
+	Addr string
 }
 
 // Header returns the metadata from which [Ask] reads a.
@@ -29,6 +34,9 @@ func (a Agent) Header() metadata.MD {
 	md := metadata.Pairs(nodeHeader, a.Node)
 	if a.LocalRoles {
 		md.Set(localRolesHeader, "1")
+	}
+	if a.Addr != "" {
+		md.Set(addrHeader, a.Addr)
 	}
 	return md
 }
@@ -43,5 +51,5 @@ func Ask(ctx context.Context, conn grpc.ClientConnInterface) (Agent, error) {
 	if err != nil || len(nodes) == 0 {
 		return Agent{}, err
 	}
-	return Agent{Node: nodes[0], LocalRoles: len(md.Get(localRolesHeader)) > 0}, nil
+	return Agent{Node: nodes[0], LocalRoles: len(md.Get(localRolesHeader)) > 0, Addr: cmp.Or(md.Get(addrHeader)...)}, nil
 }

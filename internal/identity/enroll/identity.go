@@ -38,14 +38,6 @@ func ParseUser(user string) (k Kind, name string, ok bool) {
 	return Kind(kind), name, Kind(kind).Valid() && name != ""
 }
 
-const localPrefix = "local:"
-
-// LocalUser returns the user name under which the programs on a host act with its local roles.
-func LocalUser(node string) string { return localPrefix + node }
-
-// ParseLocalUser returns the node in a result of LocalUser. It returns false for any other string.
-func ParseLocalUser(user string) (node string, ok bool) { return strings.CutPrefix(user, localPrefix) }
-
 // A Digest is a SHA-256 hash in hexadecimal.
 type Digest string
 
@@ -123,6 +115,9 @@ type Rights struct {
 	// LocalRoles lists the roles of the host's programs that present no credentials, sorted. Only a
 	// group has them.
 	LocalRoles []string `json:"local_roles,omitempty"`
+	// UnixUsers lists the grants for the agents' sockets, sorted by name. Only a group has them. When
+	// a group is replaced, nil keeps its grants, and an empty list removes them.
+	UnixUsers []UnixUser `json:"unix_users,omitzero"`
 	// Ephemeral, if positive, frees a host's name when it leaves, or this long after it is lost.
 	Ephemeral time.Duration `json:"ephemeral,omitempty"`
 }

@@ -3,11 +3,14 @@ package relayed
 import (
 	"context"
 	"crypto/rand"
+	"net/url"
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 // LocalKey is the metadata key or HTTP header in which an agent names its LocalToken.
@@ -24,6 +27,43 @@ type LocalToken string
 
 // NewLocalToken returns a random token.
 func NewLocalToken() LocalToken { return LocalToken(localPrefix + rand.Text()) }
+
+// These follow a LocalToken in the token of a Unix user. The escaped name comes next.
+const (
+	ownMark    = ".u."
+	sharedMark = ".s."
+)
+
+// For returns the token for the programs of l. The user is part of the secret, and no header of its
+// own, because agents share feeds, renewals and verdicts among the callers that have one token.
+// Members of releases without Unix users reject it.
+func (t LocalToken) For(l enroll.Local) string {
+	switch {
+	case l.UnixUser == "":
+		return string(t)
+	case l.Shared:
+		return string(t) + sharedMark + url.QueryEscape(l.UnixUser)
+	}
+	return string(t) + ownMark + url.QueryEscape(l.UnixUser)
+}
+
+// Parse is the inverse of For, but leaves the node empty. It returns false for any other token.
+func (t LocalToken) Parse(token string) (l enroll.Local, ok bool) {
+	rest, ok := strings.CutPrefix(token, string(t))
+	if !ok || !strings.HasPrefix(string(t), localPrefix) {
+		return l, false
+	}
+	if rest == "" {
+		return l, true
+	}
+
+	name, own := strings.CutPrefix(rest, ownMark)
+	if !own {
+		name, l.Shared = strings.CutPrefix(rest, sharedMark)
+	}
+	l.UnixUser, _ = url.QueryUnescape(name) // empty on failure
+	return l, (own || l.Shared) && enroll.IsUnixName(l.UnixUser)
+}
 
 // IsLocal reports whether token is its sender's LocalToken. header returns the call's metadata.
 func IsLocal(token string, header func(key string) string) bool {

@@ -24,7 +24,7 @@ const APIName = "api"
 
 const sweepEvery = 5 * time.Second
 
-// APIConfig configures an API. All fields are required.
+// APIConfig configures an API. All fields but Restores are required.
 type APIConfig struct {
 	Registrar *registrar.Registrar
 	Logger    *slog.Logger
@@ -34,6 +34,8 @@ type APIConfig struct {
 	// registrar writes to the store with its own credentials, so only these functions enforce the
 	// caller's permissions.
 	MayRead, MayWrite func(ctx context.Context, key string) error
+	// Restores, if set, reports whether the saved services that a user has registered still apply.
+	Restores func(user string) bool
 }
 
 // API serves the routes below /v1/agent/services, through which clients register services. The
@@ -72,7 +74,9 @@ func OpenAPI(cfg APIConfig) (*API, error) {
 	a.mu.entries, a.mu.unrestored = map[string]entry{}, map[string]unrestored{}
 	bodies, users := a.file.LoadWithUsers()
 	for id, body := range bodies {
-		a.mu.unrestored[id] = unrestored{body: body, user: users[id]}
+		if cfg.Restores == nil || cfg.Restores(users[id]) {
+			a.mu.unrestored[id] = unrestored{body: body, user: users[id]}
+		}
 	}
 	return a, a.restore()
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/cmd/internal/agent/authcache"
+	"github.com/musterhq/muster/cmd/internal/agent/etcdproxy"
 	"github.com/musterhq/muster/cmd/internal/support/daemonid"
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/internal/identity/certmetric"
@@ -48,8 +50,12 @@ type agent struct {
 	observeLease func(hostrecord.Lease)
 	// hasRival, if set by a start method, reports whether another running agent has this node name.
 	hasRival func(context.Context) (bool, error)
-	// router serves --http-listen. It is nil without that flag.
+	// socket is the listener for the host's programs. It is nil unless socketPart has opened it.
+	socket net.Listener
+	// router serves --http-listen and the socket, and etcd serves --etcd-listen and the socket. Each is
+	// nil if it has nothing to serve.
 	router *access.Router
+	etcd   *etcdproxy.Proxy
 	// control serves the control socket in the data directory. Only root and the system account
 	// that runs the agent can open that socket.
 	control *http.ServeMux

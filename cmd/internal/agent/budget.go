@@ -41,10 +41,12 @@ type identified struct {
 	identify func(*http.Request) context.Context
 }
 
-// withinBudget wraps h to enforce the memory budget. It returns an access.Router unchanged, because
-// a Router enforces the budget itself.
+// A budgeted handler leads to an access.Router, which enforces the memory budget itself.
+type budgeted struct{ http.Handler }
+
+// withinBudget wraps h to enforce the memory budget.
 func (a *agent) withinBudget(h http.Handler) http.Handler {
-	if _, ok := h.(*access.Router); ok {
+	if _, ok := h.(budgeted); ok {
 		return h
 	}
 	gate := a.budget.NewGate()

@@ -15,7 +15,6 @@ import (
 	"github.com/musterhq/muster/cmd/internal/support/connect"
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/internal/base/termescape"
-	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/protocol/relayed"
@@ -83,9 +82,9 @@ func (a *agent) local() *authcache.Local {
 		return nil
 	}
 	return &authcache.Local{
-		Token: a.localToken, User: enroll.LocalUser(a.identity.Name()), Admission: a.admission,
-		Granted: func() bool { return len(a.identity.Rights().LocalRoles) > 0 && a.revocation() == "" },
-		Hosts:   slices.DeleteFunc(slices.Clone(a.cfg.callers.hosts), func(name string) bool { return name == "*" }),
+		Token: a.localToken, Node: a.identity.Name(), Rights: a.identity.Rights, Revocation: a.revocation,
+		OnPort: a.cfg.servesLocalRolesOnPort(), Admission: a.admission,
+		Hosts: slices.DeleteFunc(slices.Clone(a.cfg.callers.hosts), func(name string) bool { return name == "*" }),
 	}
 }
 

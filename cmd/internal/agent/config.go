@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/cmd/internal/support/daemonid"
 	"github.com/musterhq/muster/cmd/internal/support/probeflag"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/client/localnode"
 	"github.com/musterhq/muster/internal/files/yamlfile"
 	"github.com/musterhq/muster/internal/identity/clientenv"
 	"github.com/musterhq/muster/internal/process/config"
@@ -25,7 +26,7 @@ import (
 
 // The paths that the packaged unit uses.
 const (
-	systemDataDir = "/var/lib/muster-agent"
+	systemDataDir = localnode.SystemDataDir
 	systemConfig  = "/etc/muster/agent.yaml"
 )
 
@@ -82,6 +83,7 @@ func newConfig(parts ...part) *settings {
 	c.access.Said = "--cacert, --cert and --key"
 	f.BoolVar(&c.allowInsecure, allowInsecureFlag, false, "let --consul-listen, --etcd-listen and --gateway-listen "+
 		"serve other hosts and containers without TLS, and also while the cluster has authentication disabled; "+
+		"while it is disabled, also lend the agent's certificate to every caller of a TCP port; "+
 		"the --etcd-listen of an agent that is enrolled or has --cert still needs --etcd-trusted-ca-file")
 	c.enroll.declare(f)
 	c.callers.declare(f)

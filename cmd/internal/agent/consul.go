@@ -89,12 +89,18 @@ func (p *consulPart) start(ctx context.Context, a *agent) error {
 	if err != nil {
 		return err
 	}
+	admitRemote := p.remote.admitter(a.callers, a.cfg.allowInsecure)
 	api, err := consul.Open(ctx, consul.Config{
 		Catalog: services, Registrar: a.registrar, Client: a.callers.Client,
 		MayRead: a.mayReadOrCopy, MayWrite: a.mayRegisterOrCopy, MaintenanceClient: a.maintenanceClient,
 		File: a.cfg.path("consul-services.json"), Hosts: a.cfg.callers.hosts, MaxStale: a.cfg.maxStale, Logger: a.log,
 		Identify: identify, NodeName: a.cfg.givenNode, Reload: a.reloadForCaller,
-		Admit: p.remote.admitter(a.callers, a.cfg.allowInsecure),
+		Admit: func(q *http.Request) (remote bool, err error) {
+			if remote, err = admitRemote(q); err != nil {
+				return remote, err
+			}
+			return remote, a.checkLending(q, consulLookups)
+		},
 		Revision: func(ctx context.Context) (int64, error) {
 			r, err := a.client.Get(ctx, registry.Prefix, sdk.WithCountOnly())
 			return r.Header.Revision, err

@@ -31,7 +31,7 @@ type EmbedConfig struct {
 
 // An Embedded is an agent that shares its process with others, so that a benchmark can simulate
 // thousands of hosts. To the cluster it looks like an agent that serves DNS, but it has no DNS
-// listener and no control socket.
+// listener and no Unix sockets.
 type Embedded struct{ agent *agent }
 
 // Embed starts an agent in this process. Only the wait for the first enrollment ends with ctx.
@@ -50,7 +50,13 @@ func Embed(ctx context.Context, cfg EmbedConfig) (*Embedded, error) {
 	if err := c.validate(); err != nil {
 		return nil, err
 	}
-	c.parts = slices.DeleteFunc(c.parts, func(p part) bool { _, ok := p.(*controlPart); return ok })
+	c.parts = slices.DeleteFunc(c.parts, func(p part) bool {
+		switch p.(type) {
+		case *controlPart, *socketPart:
+			return true
+		}
+		return false
+	})
 	for i, p := range c.parts {
 		switch p := p.(type) {
 		case *dnsPart:

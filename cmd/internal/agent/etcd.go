@@ -108,7 +108,7 @@ func (p *etcdPart) start(ctx context.Context, a *agent) error {
 			a.log.Warn("cannot remove the cache files of prefixes that are no longer configured", "error", err)
 		}
 	}
-	if len(p.listen) == 0 {
+	if len(p.listen) == 0 && a.socket == nil {
 		return nil
 	}
 	secure, err := p.serverTLS(ctx, a)
@@ -119,12 +119,16 @@ func (p *etcdPart) start(ctx context.Context, a *agent) error {
 		Client: a.client, Prefixes: p.prefixes, Dir: a.cfg.dataDir, MaxStale: a.cfg.maxStale, AdvertiseURL: p.advertise,
 		MaxRequestBytes: p.maxRequestBytes, Hosts: a.cfg.callers.hosts, Origins: a.cfg.callers.origins, Logger: a.log, Metrics: a.metrics,
 		Budget: a.budget, Callers: a.callers, ListSelf: p.asGRPCProxy,
-		Inspect: a.newInspectProxy(), Node: a.cfg.node,
+		Inspect: a.newInspectProxy(), Node: a.cfg.node, NodeAddr: a.nodeAddr,
 	})
 	if err != nil {
 		return err
 	}
 	a.onStop(func() error { proxy.Close(); return nil })
+	a.etcd = proxy
+	if len(p.listen) == 0 {
+		return nil
+	}
 	a.report(func() partStatus {
 		s := etcdStatus(proxy.Status(), a.cfg.maxStale)
 		p.checkTLS(&s)
@@ -149,6 +153,9 @@ func (p *etcdPart) start(ctx context.Context, a *agent) error {
 			return err
 		}
 		port.AllowInsecure = a.cfg.allowInsecure
+		if !p.asGRPCProxy { // which exists to lend its certificate
+			port.LocalRefusal = a.lendingRefusal()
+		}
 		a.serving = append(a.serving, func() { proxy.Serve(l, port) }) //nolint:contextcheck // Close ends it
 	}
 	if p.metricsAddr != "" {

@@ -31,7 +31,7 @@ func (p *httpPart) declare(s *schema) {
 func (p *httpPart) validate(*settings) error { return checkLocal("http-listen", p.listen...) }
 
 func (p *httpPart) start(ctx context.Context, a *agent) error {
-	if len(p.listen) == 0 {
+	if len(p.listen) == 0 && a.socket == nil {
 		return nil
 	}
 	services, err := a.catalog(ctx)
@@ -59,7 +59,7 @@ func (p *httpPart) start(ctx context.Context, a *agent) error {
 		if err != nil {
 			return err
 		}
-		a.serveHTTP(ctx, endWatchingListener{l}, a.router)
+		a.serveHTTP(ctx, endWatchingListener{l}, a.withoutLending())
 	}
 	return api.Mount(a.router.Mount)
 }

@@ -152,6 +152,9 @@ func (a *agent) identityStatus() partStatus {
 	if d.Group != "" {
 		s.Summary += fmt.Sprintf("; group %s; local roles: %s", d.Group, cmp.Or(strings.Join(d.LocalRoles, ","), "none"))
 	}
+	if len(d.UnixUsers) > 0 {
+		s.Summary += fmt.Sprintf("; Unix users with a grant: %d", len(d.UnixUsers))
+	}
 	// An expired or revoked agent still answers lookups from its cache, so it stays ready.
 	if reason := a.revocation(); reason != "" {
 		s.addProblem(false, "service registrations will expire and lookups will return stale data: %s", reason)

@@ -39,6 +39,7 @@ func allParts() []part {
 	return []part{
 		new(followPart), new(dnsPart), new(registrarPart), new(httpPart), new(metricsPart), new(gatewayPart), new(controlPart),
 		new(aliasPart), new(flagsPart), new(dirPart), new(podPart), new(serviceAPIPart), new(dockerPart),
-		new(kubePart), new(etcdPart), new(recipesPart), new(consulPart), new(templatePart), new(hostPart),
+		new(kubePart), new(etcdPart), new(socketPart), new(recipesPart), new(consulPart), new(templatePart),
+		new(hostPart),
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/musterhq/muster/recipes/httpapi"
 )
 
-// recipesPart serves locks, queues and the other recipes on --http-listen, with the handler that
-// members use.
+// recipesPart serves locks, queues and the other recipes on --http-listen and the socket, with the
+// handler that members use.
 type recipesPart struct{}
 
 func (*recipesPart) declare(*schema) {}

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/musterhq/muster/internal/base/redact"
+	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/source"
@@ -246,19 +247,26 @@ func (p *podPart) reload(next part) (func(), error) {
 	}, nil
 }
 
-// serviceAPIPart accepts service registrations on --http-listen.
+// serviceAPIPart accepts service registrations on --http-listen and the socket.
 type serviceAPIPart struct{ on bool }
 
 func (p *serviceAPIPart) declare(s *schema) {
-	s.flags.BoolVar(&p.on, "services-api", true, "let programs register services with checks at /v1/agent/services on --http-listen")
+	s.flags.BoolVar(&p.on, "services-api", true, "let programs register services with checks at /v1/agent/services, "+
+		"on --http-listen and the agent's socket")
 }
 
 func (p *serviceAPIPart) start(ctx context.Context, a *agent) error {
 	if !p.on || a.router == nil {
 		return a.registrar.Set(source.APIName, nil)
 	}
+	hasPort := slices.ContainsFunc(a.openListeners(), func(l listener) bool { return l.Flag == "http-listen" })
 	api, err := source.OpenAPI(source.APIConfig{
 		Registrar: a.registrar, Logger: a.log, File: a.cfg.path("api-services.json"), MayRead: a.callers.MayRead, MayWrite: a.mayRegister,
+		// Without --http-listen, nobody could remove the services that were registered there.
+		Restores: func(user string) bool {
+			programs, _ := enroll.ParseLocalUser(user)
+			return hasPort || programs.UnixUser != ""
+		},
 	})
 	if err != nil {
 		return err

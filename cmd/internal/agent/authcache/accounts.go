@@ -36,7 +36,7 @@ type Accounts struct {
 	AccountsConfig
 	tracker *tracker
 	logins  *fairshare.Table[string, *Login]
-	local   func() string // Callers.localToken
+	local   func() []string // Callers.localTokens
 	// Accounts has a hasher of its own, because enroll waits for the cluster while it holds the
 	// slot.
 	hasher hasher
@@ -80,7 +80,7 @@ type account struct {
 // at most once, before the etcd endpoint serves.
 func (c *Callers) OpenAccounts(cfg AccountsConfig) *Accounts {
 	c.accounts = &Accounts{
-		AccountsConfig: cfg, tracker: c.tracker, logins: c.logins, local: c.LocalToken, hasher: newHasher(),
+		AccountsConfig: cfg, tracker: c.tracker, logins: c.logins, local: c.localTokens, hasher: newHasher(),
 		file: newFile(cfg.File, accountsFormat, c.cfg.Logger), byUser: map[string]account{},
 	}
 	c.accounts.load()
@@ -174,10 +174,11 @@ func (a *Accounts) Refresh(ctx context.Context) (revision int64, err error) {
 		}
 	}
 	// Local programs never log in, and their first read may come during an outage.
-	token := a.local()
-	if in, ok := a.logins.Get(token); ok && epoch.Enabled {
-		if _, known := a.lookup(in.user); known.epoch != epoch.Epoch || known.token == "" {
-			a.fetch(ctx, in.user, token, known)
+	for _, token := range a.local() {
+		if in, ok := a.logins.Get(token); ok && epoch.Enabled {
+			if _, known := a.lookup(in.user); known.epoch != epoch.Epoch || known.token == "" {
+				a.fetch(ctx, in.user, token, known)
+			}
 		}
 	}
 	return epoch.header.GetRevision(), nil

@@ -22,13 +22,15 @@ const (
 
 func configuredCallerID(name string) string { return fmt.Sprintf("%s%q", configuredID, name) }
 
+func localCallerID(user string) string { return fmt.Sprintf("%s%q", localID, user) }
+
 func kindOf(id string) string { return id[:strings.IndexByte(id, ':')+1] }
 
 // knownID returns a caller's ID, or "" if its password has not been hashed yet.
 func (c *Cache) knownID(caller *Caller) string {
 	switch {
 	case caller.localUser != "":
-		return fmt.Sprintf("%s%q", localID, caller.localUser)
+		return localCallerID(caller.localUser)
 	case caller.Token != "":
 		return fmt.Sprintf("%s%x", tokenID, sha256.Sum256([]byte(caller.Token)))
 	case caller.Configured:

@@ -5,6 +5,7 @@ import (
 	"crypto/subtle"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"unicode/utf8"
 
@@ -14,6 +15,7 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/support/connect"
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/signin"
 	"github.com/musterhq/muster/internal/limit/fairshare"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
@@ -38,7 +40,10 @@ type Callers struct {
 
 	own      *sdk.Client // acts as the agent's own user
 	fallback *Caller     // for requests without credentials
-	guesses  *guessLimit
+	local    *Caller     // has the local roles; nil without Config.Local
+	// unixUsers maps the name of each Unix user that has been admitted to its *Caller.
+	unixUsers sync.Map
+	guesses   *guessLimit
 	// The table verified holds the callers whose passwords the cluster has accepted. The cache
 	// attempts holds those with other passwords.
 	verified *fairshare.Table[digest, *Caller]
@@ -67,7 +72,7 @@ type Caller struct {
 	// Whose, if set, asks the cluster which user the Token belongs to. It returns "" on failure.
 	Whose func(context.Context) string
 
-	// localUser is set for the caller that stands for the host's programs; see local.go.
+	// localUser is set for a caller that stands for programs on the host; see local.go.
 	localUser string
 	// unadmitted is set for an anonymous caller that would get the local roles if there were any.
 	unadmitted bool
@@ -150,7 +155,8 @@ func NewCallers(cfg Config, own *sdk.Client, user DefaultUser) *Callers {
 	}
 	c.Cache = New(cfg)
 	if cfg.Local != nil {
-		c.local = c.newCaller(&Caller{Token: string(cfg.Local.Token), localUser: cfg.Local.User})
+		c.local = c.newCaller(&Caller{Token: string(cfg.Local.Token), localUser: enroll.LocalUser(cfg.Local.Node)})
+		c.prefetched = c.localCallers
 	}
 	return c
 }
@@ -218,7 +224,7 @@ func (c *Callers) WithToken(ctx context.Context, token string) context.Context {
 	case len(token) > MaxCredentials || !utf8.ValidString(token): // no member would accept it
 		cl = c.newCaller(&Caller{})
 	case c.IsLocal(token):
-		cl = c.local
+		cl = c.localCallerOf(token)
 	case isLogin:
 		cl = c.withPassword(name, password)
 	case strings.ContainsFunc(token, func(r rune) bool { return r < ' ' || r > '~' }):

@@ -4,23 +4,29 @@ import (
 	"context"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/internal/base/httpx"
+	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/protocol/relayed"
 )
 
-// Local describes how the host's programs get its local roles. Each port gives Token to the callers
-// that qualify, and from there on treats them like any holder of a token. The members decide what
-// that token may do.
+// Local describes how the host's programs get its local roles, or the grants of their Unix users.
+// Each listener gives a form of Token to the callers that qualify, and from there on treats them like
+// any holder of a token. The members decide what that token may do.
 type Local struct {
 	Token relayed.LocalToken
-	User  string // see enroll.LocalUser
-	// Granted reports whether the host has local roles, as far as the agent knows.
-	Granted func() bool
+	Node  string
+	// Rights returns the host's rights, as far as the agent knows them.
+	Rights func() enroll.Rights
+	// Revocation returns why the cluster refuses the host, or "".
+	Revocation func() string
+	// OnPort is set if a TCP port gives the local roles to every user of the host.
+	OnPort bool
 	// Admission says how to grant the host a local role, or returns "" if that would not help.
 	Admission func() string
 	// Hosts holds the host names that requests may use, besides localhost and IP addresses.
@@ -68,31 +74,42 @@ func (c *Callers) ExplainRefusals(
 	return err
 }
 
-// IsLocal reports whether token is the result of LocalToken.
-func (c *Callers) IsLocal(token string) bool { return c.local != nil && token == c.local.Token }
-
-// IsLocal reports whether the caller, which may be nil, has the host's local roles.
-func (cl *Caller) IsLocal() bool { return cl != nil && cl.localUser != "" }
-
-// LocalToken returns the token of the local programs, or "" while the host has no local roles. The
-// token never expires, so its login is kept in use.
-func (c *Callers) LocalToken() string {
-	if c.localCaller() == nil {
-		return ""
-	}
-	in := c.LoginOf(c.local.Token)
-	if in == nil {
-		in = &Login{user: c.local.localUser}
-		c.logins.Add(in.user, c.local.Token, in)
-	}
-	in.SetUsed(time.Now())
-	return c.local.Token
+// IsLocal reports whether token is a result of LocalToken or UnixToken.
+func (c *Callers) IsLocal(token string) bool {
+	return c.local != nil && strings.HasPrefix(token, c.local.Token)
 }
 
-// localCaller returns the caller for the local programs, or nil while the host has no local roles.
-func (c *Cache) localCaller() *Caller {
-	if c.local == nil || !c.cfg.Local.Granted() {
-		return nil
+// localCallerOf returns the caller of a token for which IsLocal is true.
+func (c *Callers) localCallerOf(token string) *Caller {
+	if token == c.local.Token {
+		return c.local
 	}
-	return c.local
+	programs, _ := c.cfg.Local.Token.Parse(token) // only the agent can make such a token
+	return c.unixCaller(programs.UnixUser)
+}
+
+// IsLocal reports whether the caller, which may be nil, has the host's local roles or a Unix user's grant.
+func (cl *Caller) IsLocal() bool { return cl != nil && cl.localUser != "" }
+
+// LocalToken returns the token of the local programs, or "" while the host has no local roles.
+func (c *Callers) LocalToken() string {
+	if !c.hasLocalRoles() {
+		return ""
+	}
+	return c.keepLoggedIn(c.local)
+}
+
+func (c *Callers) hasLocalRoles() bool {
+	return c.local != nil && len(c.cfg.Local.Rights().LocalRoles) > 0 && c.cfg.Local.Revocation() == ""
+}
+
+// keepLoggedIn returns the token of a local caller. That never expires, so its login is kept in use.
+func (c *Callers) keepLoggedIn(cl *Caller) string {
+	in := c.LoginOf(cl.Token)
+	if in == nil {
+		in = &Login{user: cl.localUser}
+		c.logins.Add(in.user, cl.Token, in)
+	}
+	in.SetUsed(time.Now())
+	return cl.Token
 }

@@ -54,7 +54,7 @@ type Identity string
 // IdentityOf returns the identity of a token's holder.
 func (c *Callers) IdentityOf(token string) Identity {
 	if in := c.LoginOf(token); in != nil {
-		return "login " + Identity(in.password[:])
+		return "login " + Identity(in.password[:]) + Identity(in.user) // local users have no password
 	}
 	return "token " + Identity(token)
 }

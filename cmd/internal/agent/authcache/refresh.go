@@ -1,7 +1,6 @@
 package authcache
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -31,13 +30,23 @@ func (c *Cache) refreshLoop(ctx context.Context) {
 }
 
 // checkDefault asks the cluster whether callers without credentials have the permission
-// Config.Usual, and reports whether the cluster gave a decision. It ignores any cached decision,
-// which may have been made for a different password.
+// Config.Usual, and reports whether the cluster gave a decision for each.
 func (c *Cache) checkDefault(ctx context.Context) bool {
-	caller := cmp.Or(c.cfg.Default, c.localCaller())
-	if caller == nil || !c.Status().UsersOn {
+	if !c.Status().UsersOn {
 		return true
 	}
+	decided := c.cfg.Default == nil || c.checkUsual(ctx, c.cfg.Default)
+	for _, caller := range c.prefetched() {
+		if !c.checkUsual(ctx, caller) {
+			return false
+		}
+	}
+	return decided
+}
+
+// checkUsual is checkDefault for one caller. It ignores any cached decision, which may have been
+// made for a different password.
+func (c *Cache) checkUsual(ctx context.Context, caller *Caller) bool {
 	id := c.knownID(caller)
 	err := c.fetchPatiently(ctx, id, caller, c.cfg.Usual)
 	if errors.Is(err, sdk.ErrUnauthenticated) && caller.Configured {

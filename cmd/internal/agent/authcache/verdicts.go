@@ -68,7 +68,7 @@ type Config struct {
 	// whether the user has the permission that the field Usual names.
 	Default *Caller
 	Usual   Question
-	// Local is set on an enrolled host. Without a default user, Usual is checked for its programs.
+	// Local is set on an enrolled host. Usual is also checked for its programs.
 	Local  *Local
 	Logger *slog.Logger
 }
@@ -82,7 +82,7 @@ type Cache struct {
 
 	cfg         Config
 	tracker     *tracker
-	local       *Caller // nil without Config.Local
+	prefetched  func() []*Caller // the local callers for which Config.Usual is checked
 	salt        []byte
 	file        *file
 	hasher      hasher
@@ -120,7 +120,7 @@ func (v verdict) err() error {
 func New(cfg Config) *Cache {
 	c := &Cache{
 		cfg: cfg, file: newFile(cfg.File, fileFormat, cfg.Logger), hasher: newHasher(),
-		callers: fairshare.NewTable[string, *record](maxCallers),
+		callers: fairshare.NewTable[string, *record](maxCallers), prefetched: func() []*Caller { return nil },
 		changed: make(chan struct{}, 1), invalidated: make(chan struct{}, 1),
 	}
 	if cfg.History == nil {
@@ -245,7 +245,7 @@ func (c *Cache) Check(ctx context.Context, caller *Caller, q Question) error {
 	}
 	old, known := c.lookup(id, caller, q)
 	switch {
-	case known && (cluster != reachable || caller.Token == "" || caller == c.local || time.Since(old.at) < maxTokenAge):
+	case known && (cluster != reachable || caller.Token == "" || caller.IsLocal() || time.Since(old.at) < maxTokenAge):
 		return old.err()
 	case cluster == unreachable:
 		return ErrUnknown
@@ -332,7 +332,7 @@ func (c *Cache) fetchVerdict(ctx context.Context, timeout time.Duration, id stri
 
 // User returns the caller's name, or the user of its token if that is known.
 func (c *Cache) User(caller *Caller) string {
-	if caller.Token == "" || caller == c.local {
+	if caller.Token == "" || caller.IsLocal() {
 		return cmp.Or(caller.localUser, caller.Name)
 	}
 	id := c.knownID(caller)

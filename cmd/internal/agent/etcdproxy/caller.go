@@ -48,7 +48,7 @@ var (
 // caller is the client that made a call. The zero value is anonymous.
 type caller struct {
 	token string
-	local bool // token stands for the host's local roles
+	local bool // token stands for the host's local roles, or for a Unix user
 	// admission is set for a caller that lacks only a local role. It says how to grant one.
 	admission  string
 	mark       string // for a call that waits, the value of relaymark.Key
@@ -56,7 +56,8 @@ type caller struct {
 	// The certificate's common name; unverified and used only in an error message.
 	certificate string
 	needsLeader bool
-	needsLogin  bool     // see remote.go
+	withoutAuth error    // see remote.go
+	refusal     error    // of a Unix user without a grant
 	metadata    []string // alternating keys and values
 	// history is the value of the metadata key historyid.Key. It is empty if the client does not
 	// send history IDs.
@@ -79,9 +80,19 @@ func (p *Proxy) callerOf(ctx context.Context) (c caller) {
 	c.history = first(historyid.Key)
 	if client, ok := peer.FromContext(ctx); ok {
 		from, direct := client.Addr.(clientAddr)
-		c.certificate, c.needsLogin = from.commonName, from.needsLogin || relaymark.NeedsLogin(ctx)
+		c.certificate, c.withoutAuth = from.commonName, from.withoutAuth
+		if c.withoutAuth == nil && relaymark.NeedsLogin(ctx) {
+			c.withoutAuth = access.ErrProxyAuthDisabled
+		}
 		header := func(name string) string { return first(strings.ToLower(name)) }
-		if c.token == "" && from.local && p.cfg.Callers.Qualifies(header) {
+		qualifies := c.token == "" && from.local && p.cfg.Callers.Qualifies(header)
+		if from.user != nil {
+			var token string
+			token, c.refusal = p.cfg.Callers.UnixToken(from.user)
+			if qualifies {
+				c.token = token
+			}
+		} else if qualifies {
 			if c.token = p.cfg.Callers.LocalToken(); c.token == "" {
 				c.admission = p.cfg.Callers.Admission()
 			}
@@ -110,7 +121,7 @@ func (c caller) outgoing(ctx context.Context) context.Context {
 	md := metadata.Pairs(c.metadata...)
 	md.Set(rpctypes.TokenFieldNameGRPC, cmp.Or(c.token, noToken))
 	md.Set(relaymark.Key, cmp.Or(c.mark, "1"))
-	if c.needsLogin {
+	if c.withoutAuth != nil {
 		md.Set(relaymark.NeedsLoginKey, "1")
 	}
 	if c.expectedHistory.Known() {

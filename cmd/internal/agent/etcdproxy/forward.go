@@ -30,18 +30,23 @@ var bidiStream = &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}
 // handle serves every gRPC call.
 func (p *Proxy) handle(_ any, s grpc.ServerStream) error {
 	c := p.callerOf(s.Context())
+	if c.refusal != nil {
+		return c.refusal
+	}
 	method, _ := grpc.Method(s.Context())
 	c.call = p.newCall(s, p.shapes[method] == access.Unary)
 	defer c.call.close()
 	s = c.call
-	if strings.HasPrefix(method, "/grpc.health.v1.Health/") {
-		p.nameNode(s, c)
-		return p.serveHealth(s, method)
-	}
-	if c.needsLogin {
-		if err := p.admitCall(s.Context(), method); err != nil {
+	// A health check is public, except on the socket, where its success tells a client to stay.
+	isHealth := strings.HasPrefix(method, "/grpc.health.v1.Health/")
+	if c.withoutAuth != nil && (!isHealth || errors.Is(c.withoutAuth, errSocketClosed)) {
+		if err := p.admitCall(s.Context(), method, c.withoutAuth); err != nil {
 			return err
 		}
+	}
+	if isHealth {
+		p.nameNode(s, c)
+		return p.serveHealth(s, method)
 	}
 	if access.Waits(method) {
 		release, ok := grpcbudget.HoldStream(s.Context(), grpcbudget.WaitingStreams(maxStreams))

@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/musterhq/muster/cmd/internal/agent/unixuser"
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/base/retry"
@@ -30,16 +31,25 @@ type Port struct {
 	TLS   *tls.Config
 	// AllowInsecure serves remote clients without a certificate while authentication is disabled.
 	AllowInsecure bool
+	// LocalRefusal, if set, is the error for TCP clients on this host that have no certificate, while
+	// authentication is disabled.
+	LocalRefusal error
 }
 
 // Serve serves gRPC and HTTP on a listener. It returns immediately; Close closes the listener.
 func (p *Proxy) Serve(l net.Listener, port Port) {
+	requests := p.newHandoff(l.Addr())
+	// Both servers stop only when their listeners close.
+	p.wg.Go(func() { _ = p.web.server.Serve(access.MeterHeaders(p.ctx, requests, p.cfg.Budget)) })
+	p.accept(l, port, requests)
+}
+
+// accept starts to serve the gRPC connections of l, and passes the others to requests.
+func (p *Proxy) accept(l net.Listener, port Port, requests *handoff) {
 	l = socket.LimitListener(l, maxConnections)
 	context.AfterFunc(p.ctx, func() { l.Close() })
-	calls, requests := p.newHandoff(l.Addr()), p.newHandoff(l.Addr())
-	// Both servers stop only when their listeners close.
+	calls := p.newHandoff(l.Addr())
 	p.wg.Go(func() { _ = p.grpc.Serve(calls) })
-	p.wg.Go(func() { _ = p.web.server.Serve(access.MeterHeaders(p.ctx, requests, p.cfg.Budget)) })
 	p.wg.Go(func() {
 		for p.ctx.Err() == nil {
 			conn, err := l.Accept()
@@ -88,10 +98,9 @@ func (p *Proxy) routeConn(conn net.Conn, port Port, calls, requests *handoff) {
 		pki.Drain(conn)
 		return
 	}
-	certified := c.addr.tls != nil && len(c.addr.tls.ConnectionState().VerifiedChains) > 0
-	c.addr.needsLogin = access.IsRemote(conn) && !certified && !port.AllowInsecure
+	c.addr.withoutAuth = port.refusalWithoutAuth(c.addr)
 	to, client := requests, net.Conn(c)
-	if c.addr.needsLogin {
+	if c.addr.withoutAuth != nil {
 		client = access.Guard(c, p.cfg.Callers.AuthState)
 	}
 	if first == http2 {
@@ -107,6 +116,7 @@ func (p *Proxy) routeConn(conn net.Conn, port Port, calls, requests *handoff) {
 func peek(conn net.Conn, n int) (*clientConn, string) {
 	c := &clientConn{Conn: conn, reader: bufio.NewReaderSize(conn, n), addr: clientAddr{Addr: conn.RemoteAddr()}}
 	c.addr.conn, c.addr.called = conn, conn.LocalAddr()
+	c.addr.user, _ = conn.RemoteAddr().(*unixuser.User)
 	from, _ := netip.ParseAddrPort(conn.RemoteAddr().String())
 	c.addr.local = conn.LocalAddr().Network() == "unix" || from.Addr().Unmap().IsLoopback()
 	first, _ := c.reader.Peek(n)
@@ -132,7 +142,9 @@ type clientAddr struct {
 	commonName string
 	tls        *tls.Conn // nil for plain text
 	local      bool      // the client is on this host, and has presented no certificate
-	needsLogin bool      // see remote.go
+	// withoutAuth, if set, is the client's refusal while authentication is disabled; see remote.go.
+	withoutAuth error
+	user        *unixuser.User // set on the agent's socket; see socket.go
 }
 
 // handoff is a listener whose connections are supplied by calls to put.

@@ -17,7 +17,11 @@ func (p *Proxy) nameNode(s grpc.ServerStream, c caller) {
 		return
 	}
 	if from, ok := client.Addr.(clientAddr); ok && isSameHost(from.Addr, from.called) {
-		_ = s.SetHeader(localnode.Agent{Node: p.cfg.Node, LocalRoles: c.local}.Header()) // nothing is sent yet
+		agent := localnode.Agent{Node: p.cfg.Node, LocalRoles: c.local}
+		if from.user != nil {
+			agent.Addr = p.cfg.NodeAddr()
+		}
+		_ = s.SetHeader(agent.Header()) // nothing is sent yet
 	}
 }
 

@@ -32,6 +32,8 @@ type Config struct {
 	Client *sdk.Client
 	// Node, if set, is the default node of the instances that programs on this host register.
 	Node string
+	// NodeAddr returns their default address, or "". Only [Proxy.ServeSocket] needs it.
+	NodeAddr func() string
 	// Prefixes are cached locally to serve serializable reads.
 	Prefixes []string
 	// Dir is where the cached keys and permissions are saved. If it is empty, they are kept only in

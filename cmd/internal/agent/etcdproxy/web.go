@@ -30,6 +30,7 @@ import (
 // gRPC server.
 type web struct {
 	server  *http.Server
+	router  *access.Router
 	conn    *grpc.ClientConn
 	gateway *v3json.Gateway
 }
@@ -77,7 +78,7 @@ func openWeb(p *Proxy) (*web, error) {
 	router.Handle("/v2/keys/", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "the agent does not serve etcd's v2 API: connect to a member", http.StatusNotImplemented)
 	}))
-	return &web{conn: conn, gateway: g, server: &http.Server{
+	return &web{conn: conn, gateway: g, router: router, server: &http.Server{
 		ReadHeaderTimeout: handshakeTimeout, IdleTimeout: 5 * time.Minute, MaxHeaderBytes: access.MaxHeaderBytes, ConnState: access.TrackHeaders,
 		WriteTimeout: budget.StallTime, ErrorLog: slog.NewLogLogger(p.cfg.Logger.Handler(), slog.LevelWarn),
 		BaseContext: func(net.Listener) context.Context { return p.ctx },
@@ -90,15 +91,19 @@ func openWeb(p *Proxy) (*web, error) {
 				// The router checks the Host header only for requests without TLS.
 				q.TLS = new(from.tls.ConnectionState())
 			}
-			if from.needsLogin && !p.admitHTTP(w, q) {
-				return
+			if p.admitHTTP(w, q, from) {
+				p.web.serve(w, q, from)
 			}
-			if strings.HasSuffix(q.URL.Path, "/member/list") {
-				q.Header.Set("Grpc-Metadata-"+endpointKey, from.requestedURL(q))
-			}
-			router.ServeHTTP(w, q)
 		}),
 	}}, router.Err()
+}
+
+// serve answers a request that has been admitted.
+func (w *web) serve(out http.ResponseWriter, q *http.Request, from clientAddr) {
+	if strings.HasSuffix(q.URL.Path, "/member/list") {
+		q.Header.Set("Grpc-Metadata-"+endpointKey, from.requestedURL(q))
+	}
+	w.router.ServeHTTP(out, q)
 }
 
 // identify exchanges a request's basic authentication for a token. If the login fails, the request

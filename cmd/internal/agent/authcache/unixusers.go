@@ -1,0 +1,85 @@
+package authcache
+
+import (
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/cmd/internal/agent/unixuser"
+	"github.com/musterhq/muster/internal/client/localnode"
+	"github.com/musterhq/muster/internal/identity/enroll"
+)
+
+// UnixToken returns the token for a caller on the agent's socket. If its user has no grant, it
+// returns the refusal, which is a gRPC status. It requires Config.Local.
+func (c *Callers) UnixToken(user *unixuser.User) (string, error) {
+	local := c.cfg.Local
+	if reason := local.Revocation(); reason != "" {
+		return "", status.Error(codes.PermissionDenied, "muster: the agent's host has lost its access: "+reason)
+	}
+	if user.IsOverflow() {
+		return "", status.Errorf(codes.PermissionDenied,
+			"muster: %s on %s (%s) stands for every unmapped user, and can have no grant: run the program as another user",
+			user.Name(), local.Node, user)
+	}
+
+	rights, name := local.Rights(), user.Name()
+	if rights.UnixUser(name) == nil {
+		if name = user.Retry(); rights.UnixUser(name) == nil {
+			return "", &localnode.Refusal{User: name, Node: local.Node, Group: rights.Group}
+		}
+	}
+	return c.keepLoggedIn(c.unixCaller(name)), nil
+}
+
+func (c *Cache) programsOf(unixUser string) enroll.Local {
+	return enroll.Local{Node: c.cfg.Local.Node, UnixUser: unixUser, Shared: c.cfg.Local.OnPort}
+}
+
+// unixCaller returns the caller that stands for a Unix user's programs.
+func (c *Callers) unixCaller(name string) *Caller {
+	if known, ok := c.unixUsers.Load(name); ok {
+		return known.(*Caller)
+	}
+
+	programs := c.programsOf(name)
+	cl := c.newCaller(&Caller{Token: c.cfg.Local.Token.For(programs), localUser: programs.User()})
+	first, raced := c.unixUsers.LoadOrStore(name, cl)
+	if !raced {
+		c.RecheckDefault() // its first lookup may come during an outage
+	}
+	return first.(*Caller)
+}
+
+// localCallers returns the callers whose permissions are fetched before they ask: that of the local
+// roles, and those of the Unix users that have a grant and have called this agent. A group's other
+// users may never run here, and asking for all would multiply each change by the number of hosts.
+func (c *Callers) localCallers() (callers []*Caller) {
+	if c.cfg.Local == nil || c.cfg.Local.Revocation() != "" {
+		return nil
+	}
+	if c.hasLocalRoles() {
+		callers = append(callers, c.local)
+	}
+
+	for _, user := range c.cfg.Local.Rights().UnixUsers {
+		_, called := c.unixUsers.Load(user.Name)
+		if called || c.hasVerdicts(localCallerID(c.programsOf(user.Name).User())) {
+			callers = append(callers, c.unixCaller(user.Name))
+		}
+	}
+	return callers
+}
+
+func (c *Cache) hasVerdicts(id string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.callers.Contains(id)
+}
+
+// localTokens returns the tokens of localCallers.
+func (c *Callers) localTokens() (tokens []string) {
+	for _, cl := range c.localCallers() {
+		tokens = append(tokens, c.keepLoggedIn(cl))
+	}
+	return tokens
+}

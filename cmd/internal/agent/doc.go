@@ -32,6 +32,7 @@
 //
 // An enrolled agent's own user is the identity in its data directory (identity.go). Both clients
 // present that certificate, so every call for a program carries a token, if only a placeholder.
+// Such an agent also has a socket on which a program acts as its Unix user (socket.go).
 //
 // # Restarts
 //

@@ -26,6 +26,7 @@
 //   - Every call to the cluster carries a token, so a member never falls back on the agent's client
 //     certificate (caller.go).
 //   - While authentication is disabled, a remote client needs a verified certificate (remote.go).
+//   - On the agent's socket, a Unix user without a grant gets only its refusal (socket.go).
 //   - Two callers share a stream only if they presented the same token, or logged in through this
 //     proxy with the same name and password.
 //   - A watcher gets each event once and in order, however often it changes feeds. A slow client

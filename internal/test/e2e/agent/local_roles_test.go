@@ -281,6 +281,11 @@ func TestLocalRolesKeepTheHostsConfinement(t *testing.T) {
 	x.Run(t, "host-group add all --services web --role all --local-role all", "host-group join all web")
 	h := harness.EnrolledHost{AgentHost: x.host.AgentHost}
 	awaitCalls(t, true, writes(h, "app"))
+	x.requireConfined(t, h)
+}
+
+// requireConfined checks that callers of h's addresses cannot change another host.
+func (x *hostMatrix) requireConfined(t *testing.T, h harness.EnrolledHost) {
 	conn := harness.Connect(t, h.Etcd).ActiveConnection()
 	harness.RequireDenied(t, conn, "etcdserverpb.Lease/LeaseRevoke", &pb.LeaseRevokeRequest{ID: x.ownLease})
 	x.ownLease = harness.Must[*pb.LeaseGrantResponse](t)(pb.NewLeaseClient(conn).LeaseGrant(t.Context(),
@@ -295,7 +300,9 @@ func TestLocalRolesKeepTheHostsConfinement(t *testing.T) {
 	harness.RequireDenied(t, conn, "etcdserverpb.Maintenance/Snapshot", &pb.SnapshotRequest{})
 	x.checkGateway(t, h.Etcd, calls)
 	x.tryRoutes(t, h.HTTP, harness.ServedRoutes(t, x.member, harness.HTTPUser{URL: "http://" + x.proxyAs(t, x.host)}))
-	x.tryRoutes(t, h.Consul, harness.LoggedRoutes(t, h.Process, "mounted Consul routes"))
+	if h.Consul != "" {
+		x.tryRoutes(t, h.Consul, harness.LoggedRoutes(t, h.Process, "mounted Consul routes"))
+	}
 	if after := x.protected(t); after != before {
 		t.Errorf("before:\n%safter:\n%s", before, after)
 	}

@@ -88,6 +88,9 @@ func (p Process) Is(q Process) bool { return p.ID == q.ID && p.started == q.star
 // interpreter, and for a title such as "nginx: master process", it ends with the colon.
 func (p Process) Program() string {
 	args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", p.ID))
+	if len(args) == 0 && !p.zombie { // the arguments are missing while a process executes a program
+		return p.Name
+	}
 	name, _, _ := strings.Cut(string(args), "\x00")
 	if program, _, isTitle := strings.Cut(name, ": "); isTitle {
 		name = program + ":"
@@ -119,7 +122,7 @@ func (p Process) Handles(s syscall.Signal) bool {
 		switch {
 		case !ok || now.zombie:
 			return false
-		case strings.Contains(string(waitsIn), "sigtimedwait"):
+		case now.Catches(s), strings.Contains(string(waitsIn), "sigtimedwait"):
 			return true
 		case now.asleep && string(waitsIn) != "0":
 			return now.blocked&bit(s) != 0

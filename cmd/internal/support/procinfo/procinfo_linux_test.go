@@ -2,10 +2,13 @@ package procinfo
 
 import (
 	"bufio"
+	"errors"
 	"os/exec"
 	"syscall"
 	"testing"
+	"time"
 
+	"github.com/musterhq/muster/internal/testutil/poll"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 )
 
@@ -52,6 +55,45 @@ func TestAProcessThatBlocksSignalsToStartOthersHandlesNone(t *testing.T) {
 	for i := range 500 {
 		if p, _ := Read(pid); p.Handles(syscall.SIGUSR1) {
 			t.Fatalf("the process was taken for a handler at attempt %d", i)
+		}
+	}
+}
+
+// HAProxy's master does this while it executes itself again, at its start and at each reload.
+func TestAProcessThatInstallsAHandlerAfterItWasReadHandlesTheSignal(t *testing.T) {
+	pid := startPython(t, "s.pthread_sigmask(s.SIG_BLOCK, [s.SIGUSR1, s.SIGHUP])",
+		"s.sigwait([s.SIGHUP]); s.signal(s.SIGUSR1, print); s.pthread_sigmask(s.SIG_SETMASK, []); s.pause()")
+	before, _ := Read(pid)
+	if err := syscall.Kill(pid, syscall.SIGHUP); err != nil {
+		t.Fatal(err)
+	}
+	err := poll.Every(time.Minute, time.Millisecond, func() error {
+		if now, _ := Read(pid); now.blocked != 0 || !now.Catches(syscall.SIGUSR1) {
+			return errors.New("the process has no handler, or still blocks the signal")
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if !before.Handles(syscall.SIGUSR1) {
+		t.Error("the new handler was missed")
+	}
+}
+
+func TestAProcessKeepsItsNameWhileItExecutesItself(t *testing.T) {
+	const script = `exec sh -c "$0" "$0"`
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", script, script)
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = cmd.Wait() }) // it is killed
+
+	for i := range 5000 {
+		p, _ := Read(cmd.Process.Pid)
+		if name := p.Program(); name != "sh" {
+			t.Fatalf("the name was %q at attempt %d", name, i)
 		}
 	}
 }

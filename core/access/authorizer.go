@@ -27,8 +27,8 @@ type Credentials struct {
 	// Key is the digest of that certificate's key if it was issued to an enrolled identity.
 	Key enroll.Digest
 	// Local is set, in place of Token, if an agent makes the call for a program on its host that
-	// presented no credentials.
-	Local bool
+	// presented no credentials. Its node is empty, because only the certificate can name that.
+	Local *enroll.Local
 	// Password is set if the call carries HTTP basic credentials. Only a [Fallback] checks it.
 	Password *Password
 }

@@ -326,8 +326,8 @@ func (r *Router) authorize(q *http.Request, row *mount, c *Conn) (context.Contex
 	if c != nil {
 		creds.CommonName, creds.Key = c.CommonName, c.Key
 	}
-	if relayed.IsLocal(creds.Token, q.Header.Get) {
-		creds.Token, creds.Local = "", true
+	if l, ok := relayed.LocalToken(q.Header.Get(relayed.LocalKey)).Parse(creds.Token); ok {
+		creds.Token, creds.Local = "", new(l)
 	}
 	outage, fallback := row.Outage, r.cfg.Authorizer.fallback
 	// A WebSocket begins with a GET request, but may then carry writes.

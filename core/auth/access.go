@@ -56,7 +56,7 @@ func (s *State) accessOf(u *authpb.User) *Access {
 	}
 	switch id, local := s.identityOf(string(u.Name)); {
 	case local:
-		return s.confineLocal(id, Granted(granted...)).imply(string(u.Name))
+		return s.confineLocal(id, string(u.Name), granted).imply(string(u.Name))
 	case id != nil && id.Kind == enroll.Member:
 		return &Access{}
 	case id != nil && id.Kind == enroll.Agent:

@@ -1,6 +1,10 @@
 package auth
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/musterhq/muster/internal/identity/enroll"
+)
 
 // A request carries the revision at which its caller was authenticated, and is refused if the revision
 // has risen since. A State remembers why it rose, so that a member can tell whether authenticating the
@@ -51,8 +55,14 @@ func (s *State) AdvanceFor(user string, revision uint64) uint64 {
 	if newer := s.Advance(revision); newer >= s.Revision {
 		return newer
 	}
+
+	// A host's local user stands for its Unix users too, including those that have lost their grants.
+	host := user
+	if l, ok := enroll.ParseLocalUser(user); ok {
+		host = enroll.LocalUser(l.Node)
+	}
 	for _, c := range slices.Backward(s.credentialChanges) {
-		if slices.Contains(c.users, user) {
+		if slices.Contains(c.users, user) || slices.Contains(c.users, host) {
 			break
 		}
 		if revision >= c.since {

@@ -42,6 +42,10 @@ func (s *State) cachedAccess(user string) (*Access, bool) {
 func (s *State) uncache(id *enroll.Identity) {
 	s.access.entries.Delete(id.User())
 	s.access.entries.Delete(enroll.LocalUser(id.Name))
+	for _, u := range s.Resolve(id.Rights).UnixUsers {
+		s.access.entries.Delete(enroll.Local{Node: id.Name, UnixUser: u.Name}.User())
+		s.access.entries.Delete(enroll.Local{Node: id.Name, UnixUser: u.Name, Shared: true}.User())
+	}
 }
 
 func (s *State) cacheAccess(user string, a *Access) {

@@ -91,18 +91,18 @@ func (s *State) Refuse(user string, key enroll.Digest) *enroll.Refusal {
 // user stands for that host's local programs.
 func (s *State) identityOf(user string) (id *enroll.Identity, local bool) {
 	l, local := enroll.ParseLocalUser(user)
-	if !local || l.UnixUser != "" {
+	if !local {
 		return s.Identity(user), false
 	}
 	if _, ordinary := find(s.users, user); !ordinary {
-		if id = s.Identity(enroll.User(enroll.Agent, l.Node)); id != nil && len(s.Resolve(id.Rights).LocalRoles) > 0 {
+		if id = s.Identity(enroll.User(enroll.Agent, l.Node)); id != nil && admitsLocal(s.Resolve(id.Rights), l) {
 			return id, true
 		}
 	}
 	return nil, false
 }
 
-// IsLocalUser reports whether user stands for the programs on a host that has local roles.
+// IsLocalUser reports whether user stands for programs on a host whose group grants them anything.
 func (s *State) IsLocalUser(user string) bool {
 	_, local := s.identityOf(user)
 	return local
@@ -119,7 +119,8 @@ func (s *State) identityUser(user string) *authpb.User {
 	}
 	rights := s.Resolve(id.Rights)
 	if local {
-		rights.Roles = rights.LocalRoles
+		l, _ := enroll.ParseLocalUser(user)
+		rights.Roles = localRoles(rights, l)
 	}
 	return &authpb.User{
 		Name: []byte(user), Roles: rights.Roles, Options: &authpb.UserAddOptions{NoPassword: true},
@@ -231,6 +232,7 @@ func (e *enrollment) removeRole(role string) {
 	e.groups = editRows(&e.sum, e.groups, groupDigest, func(old *enroll.Rights) *enroll.Rights {
 		g := *old
 		g.Roles, g.LocalRoles = without(old.Roles), without(old.LocalRoles)
+		g.UnixUsers = mapUnixUsers(old.UnixUsers, func(u *enroll.UnixUser) { u.Roles = without(u.Roles) })
 		return &g
 	})
 }

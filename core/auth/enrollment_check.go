@@ -24,6 +24,8 @@ const (
 	maxServices   = 256
 	maxFormerKeys = 8
 	maxGroups     = 10_000
+	maxUnixUsers  = 256      // of one group
+	maxUnixBytes  = 64 << 10 // see enroll.SizeOfUnixUsers; each host stores its group's grants
 )
 
 func refuse(code enroll.Code, format string, args ...any) *enroll.Refusal {
@@ -64,6 +66,8 @@ func (s *State) checkRights(kind enroll.Kind, r enroll.Rights) (enroll.Rights, e
 		return r, refuse(enroll.Malformed, "only agents can be in a host group or be ephemeral: use --for agent, or omit --group and --ephemeral")
 	case r.Ephemeral < 0 || len(r.LocalRoles) > 0:
 		return r, refuse(enroll.Malformed, "a token cannot have local roles of its own, or a negative time until its names are freed")
+	case r.UnixUsers != nil:
+		return r, refuse(enroll.Malformed, "only a host group has Unix users: see 'muster ctl host-group grant'")
 	case r.Group == "":
 		return s.checkLists(kind, r)
 	case len(r.Roles)+len(r.Services) > 0:
@@ -101,6 +105,15 @@ func (s *State) checkLists(kind enroll.Kind, r enroll.Rights) (enroll.Rights, er
 		}
 	}
 	return r, nil
+}
+
+// checkLocalLists is checkLists for the rights of a host's programs.
+func (s *State) checkLocalLists(r enroll.Rights) (enroll.Rights, error) {
+	if slices.Contains(r.Roles, Root) || slices.Contains(r.Roles, BackupRole) {
+		return r, refuse(enroll.Malformed, "%s and %s cannot be local roles, which programs have without credentials: "+
+			"use a role that grants only the keys they need", Root, BackupRole)
+	}
+	return s.checkLists(enroll.Agent, r)
 }
 
 func isServicePattern(pattern string) bool {

@@ -22,7 +22,7 @@ func (s *State) Group(name string) *enroll.Rights {
 // Resolve returns the rights of a token or an identity, with the lists of its group if it has one.
 func (s *State) Resolve(r enroll.Rights) enroll.Rights {
 	if g := s.Group(r.Group); g != nil {
-		r.Roles, r.Services, r.LocalRoles = g.Roles, g.Services, g.LocalRoles
+		r.Roles, r.Services, r.LocalRoles, r.UnixUsers = g.Roles, g.Services, g.LocalRoles, g.UnixUsers
 	}
 	return r
 }
@@ -50,6 +50,9 @@ func (s *State) changeGroup(c *enroll.GroupChange, now int64) (*State, error) {
 	base := old
 	if c.Create {
 		base = &enroll.Rights{Group: c.Name}
+		if old != nil && c.Grant.UnixUsers == nil { // the sender may not know of Unix users
+			base.UnixUsers = old.UnixUsers
+		}
 	}
 	g, err := s.editGroup(*base, c)
 	if err != nil {
@@ -75,20 +78,26 @@ func (s *State) changeGroup(c *enroll.GroupChange, now int64) (*State, error) {
 
 // editGroup returns g with the grants and withdrawals of c, or an error if no group can be so.
 func (s *State) editGroup(g enroll.Rights, c *enroll.GroupChange) (enroll.Rights, error) {
-	edit := func(list, add, remove []string) []string {
-		return slices.DeleteFunc(slices.Concat(list, add), func(item string) bool { return slices.Contains(remove, item) })
-	}
-	local := edit(g.LocalRoles, c.Grant.LocalRoles, c.Withdraw.LocalRoles)
-	if slices.Contains(local, Root) || slices.Contains(local, BackupRole) {
-		return g, refuse(enroll.Malformed, "%s and %s cannot be local roles, which every program on a host has: use a role that grants only the keys they need", Root, BackupRole)
-	}
-	checked, err := s.checkLists(enroll.Agent, enroll.Rights{Roles: local})
+	g.LocalRoles = editList(g.LocalRoles, c.Grant.LocalRoles, c.Withdraw.LocalRoles)
+	local, err := s.checkLocalLists(enroll.Rights{Roles: g.LocalRoles})
 	if err != nil {
 		return g, err
 	}
-	g.LocalRoles = checked.Roles
-	g.Roles, g.Services = edit(g.Roles, c.Grant.Roles, c.Withdraw.Roles), edit(g.Services, c.Grant.Services, c.Withdraw.Services)
+	if g.UnixUsers, err = s.editUnixUsers(g.UnixUsers, c); err != nil {
+		return g, err
+	}
+
+	g.Roles, g.LocalRoles = editList(g.Roles, c.Grant.Roles, c.Withdraw.Roles), local.Roles
+	g.Services = editList(g.Services, c.Grant.Services, c.Withdraw.Services)
+	for _, u := range g.UnixUsers {
+		g.Services = append(g.Services, u.Services...)
+	}
 	return s.checkLists(enroll.Agent, g)
+}
+
+// editList returns a new list with the items of list and add that are not in remove.
+func editList(list, add, remove []string) []string {
+	return slices.DeleteFunc(slices.Concat(list, add), func(item string) bool { return slices.Contains(remove, item) })
 }
 
 // joinGroup modifies s, so that the hosts and the token of c have the rights of its group.

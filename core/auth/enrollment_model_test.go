@@ -52,12 +52,31 @@ func rollRights(d *dice, kind enroll.Kind) (r enroll.Rights) {
 	if kind == enroll.Agent || roll(d, 0, 1, 2, 3, 4, 5, 6, 7) == 0 {
 		r.Ephemeral = roll(d, 0, 0, time.Minute, time.Minute, time.Minute, time.Minute, -1)
 	}
+	if roll(d, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9) == 0 {
+		r.UnixUsers = rollUnixUsers(d)
+	}
 	return r
+}
+
+// rollUnixUsers returns nil, an empty list, or grants that may repeat a name.
+func rollUnixUsers(d *dice) []enroll.UnixUser {
+	users := roll(d, nil, []enroll.UnixUser{})
+	for range roll(d, 0, 0, 1, 1, 2) {
+		users = append(users, enroll.UnixUser{
+			Name:     roll(d, "u", "u", "u", "v", "v", roll(d, "v", "", "u:v")),
+			Roles:    roll(d, nil, nil, []string{"r"}, []string{roll(d, "r", "r", "root", auth.BackupRole, "missing")}),
+			Services: roll(d, nil, []string{"a/b"}, []string{"shop/*", roll(d, "a/b", "a/c", "a/")}),
+		})
+	}
+	return users
 }
 
 func rollGroupChange(d *dice, token string) *enroll.GroupChange {
 	lists := func() enroll.Rights {
 		roles := [][]string{nil, nil, nil, nil, {"r"}, {"r"}, {"r", "r"}, {roll(d, "root", auth.BackupRole, "missing")}}
+		if users := rollUnixUsers(d); users != nil && roll(d, true, true, false) {
+			return enroll.Rights{UnixUsers: users, Services: roll(d, nil, nil, []string{"a/b"})}
+		}
 		return enroll.Rights{Roles: roll(d, roles...), LocalRoles: roll(d, roles...), Services: roll(d, nil, nil, []string{"a/b"}, []string{"shop/*", roll(d, "a/b", "a/")})}
 	}
 	c := &enroll.GroupChange{Name: roll(d, "g", "g", "g", "g", "h", "h", "G")}
@@ -217,7 +236,7 @@ func (r *enrollmentRun) compare(d *dice) error {
 	if err != nil || again.Sum() != s.Sum() || records(again) != records(s) {
 		return fmt.Errorf("%v is restored as %v, %w", s, again, err)
 	}
-	for _, user := range []string{"agent:a", "agent:b", "local:a", "local:b"} {
+	for _, user := range []string{"agent:a", "agent:b", "local:a", "local:b", "local:a:u", "local:a:v:shared"} {
 		if got, want := s.User(user).GetRoles(), r.model.Roles(user); !slices.Equal(got, want) {
 			return fmt.Errorf("%s has the roles %q, want %q", user, got, want)
 		}

@@ -137,7 +137,7 @@ func (e *enrollment) restoreGroup(name string, text []byte) error {
 	if err := decodeStrictly(text, g); err != nil {
 		return err
 	}
-	if g.Group != name || !slices.IsSorted(g.Roles) || !slices.IsSorted(g.LocalRoles) {
+	if g.Group != name || !slices.IsSorted(g.Roles) || !slices.IsSorted(g.LocalRoles) || !areSorted(g.UnixUsers) {
 		return errInconsistent
 	}
 	e.groups = append(e.groups, g)

@@ -31,7 +31,7 @@ func identityDigest(id *enroll.Identity) uint64 {
 	if id.Reset {
 		b = append(b, "reset"...)
 	}
-	b = appendLevel4Rights(b, &id.Rights)
+	b = appendLaterRights(b, &id.Rights)
 	if id.Demoted != 0 {
 		b = appendNumbers(append(b, "demoted"...), id.Demoted)
 	}
@@ -45,7 +45,7 @@ func grantDigest(g *enroll.Grant) uint64 {
 	b := appendStrings([]byte("token"), g.ID, string(g.Secret), string(g.Kind), g.Name, g.By)
 	b = appendStrings(appendStrings(b, g.Roles...), g.Services...)
 	b = appendNumbers(b, int64(g.Uses), int64(g.Used), g.Created, g.Expires, g.Revoked)
-	b = appendAddresses(appendLevel4Rights(b, &g.Rights), g.Addresses)
+	b = appendAddresses(appendLaterRights(b, &g.Rights), g.Addresses)
 	if g.Suspended {
 		b = append(b, "suspended"...)
 	}
@@ -57,16 +57,20 @@ func grantDigest(g *enroll.Grant) uint64 {
 
 func groupDigest(g *enroll.Rights) uint64 {
 	b := appendStrings(appendStrings([]byte("group"), g.Roles...), g.Services...)
-	return xxhash.Sum64(appendLevel4Rights(b, g))
+	return xxhash.Sum64(appendLaterRights(b, g))
 }
 
-// appendLevel4Rights appends the fields of r that feature level 4 added, unless all are zero.
-func appendLevel4Rights(b []byte, r *enroll.Rights) []byte {
-	if r.Group == "" && len(r.LocalRoles) == 0 && r.Ephemeral == 0 {
-		return b
+// appendLaterRights appends the fields of r that feature levels 4 and 7 added, unless they are zero.
+func appendLaterRights(b []byte, r *enroll.Rights) []byte {
+	if r.Group != "" || len(r.LocalRoles) > 0 || r.Ephemeral != 0 {
+		b = appendStrings(append(b, "rights"...), r.Group)
+		b = appendNumbers(appendStrings(b, r.LocalRoles...), int64(r.Ephemeral))
 	}
-	b = appendStrings(append(b, "rights"...), r.Group)
-	return appendNumbers(appendStrings(b, r.LocalRoles...), int64(r.Ephemeral))
+	for _, u := range r.UnixUsers {
+		b = appendStrings(append(b, "unix"...), u.Name)
+		b = appendStrings(appendStrings(b, u.Roles...), u.Services...)
+	}
+	return b
 }
 
 func appendAddresses(b []byte, addresses []string) []byte {

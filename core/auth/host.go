@@ -3,6 +3,8 @@ package auth
 import (
 	"slices"
 
+	"go.etcd.io/etcd/api/v3/authpb"
+
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace"
@@ -27,10 +29,12 @@ func (s *State) confine(id *enroll.Identity, roles *Access) *Access {
 	return &Access{host: h, read: interval.Union(reads...), write: interval.Union(h.Writes(roles.write)...)}
 }
 
-// confineLocal turns the access that a host's local roles grant into that of its local programs.
-func (s *State) confineLocal(id *enroll.Identity, roles *Access) *Access {
-	h := s.hostOf(id)
-	h.Local = &roles.write
+// confineLocal returns the access of a host's local programs, given the permissions of their roles.
+func (s *State) confineLocal(id *enroll.Identity, user string, granted []*authpb.Permission) *Access {
+	l, _ := enroll.ParseLocalUser(user)
+	services := ServicePermissions(s.Resolve(id.Rights).UnixGrant(l.UnixUser).Services)
+	h, roles := s.hostOf(id), Granted(append(services, granted...)...)
+	h.Local, h.UnixUser = &roles.write, l.UnixUser
 	return &Access{host: h, read: roles.read, write: interval.Union(h.Writes(roles.write)...)}
 }
 

@@ -115,7 +115,14 @@ func (s *State) Holders(role string, now int64) []enroll.Holder {
 		r = s.Resolve(r)
 		h := enroll.Holder{Kind: kind, Name: name, Group: r.Group}
 		h.Roles, h.LocalRoles = selectRole(r.Roles, role), selectRole(r.LocalRoles, role)
-		if len(h.Roles)+len(h.LocalRoles) > 0 {
+		if role != "" {
+			h.UnixUsers = mapUnixUsers(r.UnixUsers, func(u *enroll.UnixUser) {
+				u.Roles, u.Services = selectRole(u.Roles, role), nil
+			})
+		} else if kind == "group" {
+			h.UnixUsers = r.UnixUsers // hosts would repeat them thousands of times
+		}
+		if len(h.Roles)+len(h.LocalRoles)+len(h.UnixUsers) > 0 {
 			holders = append(holders, h)
 		}
 	}
@@ -132,7 +139,7 @@ func (s *State) Holders(role string, now int64) []enroll.Holder {
 	}
 	addIdentities(false)
 	for _, g := range s.Groups() {
-		add("group", g.Group, enroll.Rights{Roles: g.Roles, LocalRoles: g.LocalRoles})
+		add("group", g.Group, enroll.Rights{Roles: g.Roles, LocalRoles: g.LocalRoles, UnixUsers: g.UnixUsers})
 	}
 	for _, g := range s.Grants() {
 		if hasUses(g) && now < g.Expires {

@@ -37,17 +37,18 @@ func (u *Users) byCertificate(ctx context.Context, c access.Credentials, catchUp
 	if err != nil {
 		return access.Caller{}, err
 	}
-	if c.Local {
-		return localCaller(state, cert)
+	if c.Local != nil {
+		return localCaller(state, cert, *c.Local)
 	}
 	return access.Caller{User: c.CommonName, Revision: state.Revision}, nil
 }
 
-// localCaller returns the caller for the local programs of the host that has the accepted
+// localCaller returns the caller for the local programs l of the host that has the accepted
 // certificate c.
-func localCaller(s *auth.State, c certificate) (access.Caller, error) {
+func localCaller(s *auth.State, c certificate, l enroll.Local) (access.Caller, error) {
 	kind, node, _ := enroll.ParseUser(c.name)
-	if user := enroll.LocalUser(node); c.key != "" && kind == enroll.Agent && s.IsLocalUser(user) {
+	l.Node = node
+	if user := l.User(); c.key != "" && kind == enroll.Agent && s.IsLocalUser(user) {
 		return access.Caller{User: user, Revision: s.Revision}, nil
 	}
 	return access.Caller{}, ErrInvalidToken

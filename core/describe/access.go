@@ -149,7 +149,9 @@ func newToken(t *auth.NewToken) Description {
 }
 
 func group(c *enroll.GroupChange) Description {
-	has := func(r enroll.Rights) bool { return len(slices.Concat(r.Roles, r.LocalRoles, r.Services)) > 0 }
+	has := func(r enroll.Rights) bool {
+		return len(slices.Concat(r.Roles, r.LocalRoles, r.Services))+len(r.UnixUsers) > 0
+	}
 	verb := "join"
 	switch {
 	case c.Delete:
@@ -182,6 +184,10 @@ func (d *Description) addRights(r enroll.Rights) {
 	d.addList("roles", r.Roles...)
 	d.addList("local-roles", r.LocalRoles...)
 	d.addList("services", r.Services...)
+	for _, u := range r.UnixUsers {
+		d.addList("unix-user", u.Name)
+		d.addRights(enroll.Rights{LocalRoles: u.Roles, Services: u.Services})
+	}
 }
 
 func (d *Description) addList(name string, values ...string) {

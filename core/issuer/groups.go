@@ -35,6 +35,6 @@ func (i *Issuer) changeGroup(ctx context.Context, _ *machine.View, c enroll.Grou
 	s := i.node.View().Auth
 	g := enroll.GroupInfo{Rights: s.Resolve(enroll.Rights{Group: c.Name}), Hosts: countHosts(s)[c.Name]}
 	i.auditChange(ctx, "changed a host group", &auth.Change{Group: &c},
-		"services", g.Services, "roles", g.Roles, "local-roles", g.LocalRoles)
+		"services", g.Services, "roles", g.Roles, "local-roles", g.LocalRoles, "unix-users", g.UnixUsers)
 	return g, nil
 }

@@ -39,6 +39,7 @@ func listIdentities(_ context.Context, v *machine.View, q enroll.IdentityQuery) 
 		listed.Rights = v.Auth.Resolve(id.Rights)
 		page.Identities = append(page.Identities, listed)
 		size += len(strings.Join(slices.Concat(listed.Roles, listed.Services, listed.LocalRoles), `","`))
+		size += 4 * enroll.SizeOfUnixUsers(listed.UnixUsers) // JSON adds much to their short names
 	}
 	return page, nil
 }

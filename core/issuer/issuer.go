@@ -223,10 +223,21 @@ var self access.Caller
 // propose replicates a change. The changes without a user share one account of the member's write
 // capacity, so that many hosts that enroll at once cannot displace its clients.
 func (i *Issuer) propose(ctx context.Context, by access.Caller, c *auth.Change) error {
+	if err := i.checkLevel(ctx, c); err != nil {
+		return err
+	}
 	res, err := i.node.Propose(node.WithAddress(ctx, "enrollment"), machine.Enrollment, c.Encode(), by.User,
 		by.Revision)
 	i.cfg.History.Attribute(res.ID, callerAddress(ctx))
 	return err
+}
+
+// checkLevel returns an error unless all members can apply c.
+func (i *Issuer) checkLevel(ctx context.Context, c *auth.Change) error {
+	if !c.NamesUnixUsers() {
+		return nil
+	}
+	return i.node.Allow(ctx, "a grant to a Unix user", machine.UnixUsersSince)
 }
 
 // replaceTrust replicates next if the trust is still at the generation previous. Otherwise it

@@ -37,7 +37,9 @@ func (i *Issuer) setRole(
 
 	response, err := set(ctx, i, v, r, &auth.Change{SetRole: &r.Want}, func(next *auth.State) func(mvcc.Record) bool {
 		holders := v.Auth.Holders(name, time.Now().UnixNano())
-		isLocal := slices.ContainsFunc(holders, func(h enroll.Holder) bool { return len(h.LocalRoles) > 0 })
+		isLocal := slices.ContainsFunc(holders, func(h enroll.Holder) bool {
+			return len(h.LocalRoles)+len(h.UnixUsers) > 0
+		})
 		before, after := auth.Granted(old.GetKeyPermission()...), auth.Granted(next.Role(name).GetKeyPermission()...)
 		return func(instance mvcc.Record) bool {
 			// An agent needs no role for its own instances.
@@ -56,11 +58,11 @@ func (i *Issuer) setGroup(
 ) (enroll.SetResponse[enroll.Rights], error) {
 	name, old := r.Want.Group, v.Auth.Group(r.Want.Group)
 	change := &auth.Change{Group: &enroll.GroupChange{Name: name, Create: true, Replace: true, Grant: r.Want}}
-	response, err := set(ctx, i, v, r, change, func(*auth.State) func(mvcc.Record) bool {
+	after := old
+	response, err := set(ctx, i, v, r, change, func(next *auth.State) func(mvcc.Record) bool {
+		after = next.Group(name)
 		return func(instance mvcc.Record) bool {
-			service := serviceOf(instance)
-			if old == nil || !enroll.AllowsService(old.Services, service) ||
-				enroll.AllowsService(r.Want.Services, service) {
+			if old == nil || !old.Withdraws(serviceOf(instance), v.Auth.IsHostLease(instance.Lease()), *after) {
 				return false
 			}
 			node, _ := keyspace.Claims(instance.Value())
@@ -68,7 +70,7 @@ func (i *Issuer) setGroup(
 			return host != nil && host.Group == name
 		}
 	})
-	response.Before = old
+	response.Before, response.After = old, after
 	return response, err
 }
 
@@ -90,6 +92,10 @@ func set[T enroll.Role | enroll.Rights](
 	ctx context.Context, i *Issuer, v *machine.View, r enroll.SetRequest[T], c *auth.Change,
 	withdraws func(next *auth.State) func(mvcc.Record) bool,
 ) (response enroll.SetResponse[T], _ error) {
+	if err := i.checkLevel(ctx, c); err != nil {
+		return response, err
+	}
+
 	// The trial runs as root, because an auditor may ask for it. A proposal is authorized as its caller.
 	next, err := v.Auth.ApplyChange(c.Encode(), auth.Root, time.Now().UnixNano(), v.KV.Rev())
 	if err != nil || next == v.Auth {

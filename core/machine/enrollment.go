@@ -21,6 +21,9 @@ const HostGroupsSince Level = 4
 // replaced, and a restore suspends shared tokens.
 const RightsSince Level = 5
 
+// UnixUsersSince is the feature level from which a host group can grant rights to Unix users.
+const UnixUsersSince Level = 7
+
 // applyEnrollment changes the enrollment tables. No alarm blocks it: the tables count against no
 // quota, and a full or disputed cluster must still be able to revoke an identity.
 func (m *Machine) applyEnrollment(c *Encoded, want bool) ([]byte, error) {

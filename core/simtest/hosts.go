@@ -19,7 +19,15 @@ const hostGroup = "g"
 func (c *client) hostOp(m *member, node, value string) {
 	rng, s := c.w.rng, m.n.View().Auth
 	user, eves := enroll.User(enroll.Agent, node), enroll.Rights{Roles: []string{evesRole}, LocalRoles: []string{evesRole}}
-	id := s.Identity(user)
+	id, local := s.Identity(user), enroll.Local{Node: node}
+	if m.n.View().Level >= machine.UnixUsersSince && c.w.chance(0.5) {
+		local.UnixUser, local.Shared = "www", c.w.chance(0.5)
+		grant := enroll.UnixUser{Name: local.UnixUser, Services: []string{"default/web"}}
+		if c.w.chance(0.5) {
+			grant.Roles = eves.Roles
+		}
+		eves = enroll.Rights{UnixUsers: []enroll.UnixUser{grant}}
+	}
 	switch x := rng.IntN(12); {
 	case id == nil || id.Ephemeral == 0 && x < 4:
 		host := enroll.Identity{Kind: enroll.Agent, Name: node, Key: enroll.Sum([]byte(value)), Ephemeral: time.Second}
@@ -30,7 +38,7 @@ func (c *client) hostOp(m *member, node, value string) {
 		change.Name = hostGroup
 		c.proposeChange(m, &auth.Change{Group: &change})
 	case x < 4:
-		c.putAs(m, enroll.LocalUser(node), s.Revision, value)
+		c.putAs(m, local.User(), s.Revision, value)
 	case x < 6:
 		c.proposeChange(m, &auth.Change{Free: &auth.HostKey{User: user, Key: id.Key}})
 	case x < 7:

@@ -52,7 +52,8 @@ const Denied = "denied"
 type rights struct {
 	Group           string
 	Roles, Services []string
-	LocalRoles      []string `json:"local_roles"`
+	LocalRoles      []string   `json:"local_roles"`
+	UnixUsers       []unixUser `json:"unix_users"`
 	Ephemeral       int64
 }
 
@@ -240,6 +241,10 @@ func (e *Enrollment) DeleteRole(role string) {
 	}
 	for _, g := range e.groups {
 		g.Roles, g.LocalRoles = without(g.Roles, role), without(g.LocalRoles, role)
+		for i, u := range g.UnixUsers {
+			g.UnixUsers[i].Roles = without(u.Roles, role)
+		}
+		g.dropEmptyUnixUsers()
 	}
 }
 

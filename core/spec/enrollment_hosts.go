@@ -40,6 +40,9 @@ func (e *Enrollment) changeGroup(a Accounts, c *groupChange, now int64) Outcome 
 	}
 	g.Roles, g.Services = edited(g.Roles, c.Grant.Roles, c.Withdraw.Roles), edited(g.Services, c.Grant.Services, c.Withdraw.Services)
 	g.LocalRoles = edited(g.LocalRoles, c.Grant.LocalRoles, c.Withdraw.LocalRoles)
+	if !g.setUnixUsers(a, cmp.Or(old, &rights{}).UnixUsers, c) {
+		return Outcome{Refusal: "malformed"}
+	}
 	switch t := e.tokens[c.Token]; {
 	case !validLists(a, "agent", g.Roles, g.Services), !validLists(a, "agent", g.LocalRoles, nil), slices.Contains(g.LocalRoles, "muster-backup"):
 		return Outcome{Refusal: "malformed"}
@@ -92,18 +95,27 @@ func (e *Enrollment) live(user string) *identity {
 	return nil
 }
 
-// Roles returns the roles of an identity, or of a host's programs if user is local:NODE.
+// Roles returns the roles of an identity, or of a host's programs if user is local:NODE,
+// local:NODE:USER or local:NODE:USER:shared.
 func (e *Enrollment) Roles(user string) []string {
-	node, local := strings.CutPrefix(user, "local:")
+	parts := strings.Split(user, ":")
+	local := parts[0] == "local"
 	if local {
-		user = "agent:" + node
+		user = "agent:" + parts[1]
 	}
 	id := cmp.Or(e.live(user), &identity{})
 	r := cmp.Or(e.groups[id.Group], &id.rights)
-	if local {
+	switch {
+	case !local:
+		return r.Roles
+	case len(parts) == 2:
 		return r.LocalRoles
 	}
-	return r.Roles
+	u, granted := listsOf(r.UnixUsers, parts[2])
+	if granted && len(parts) == 4 {
+		return edited(u.Roles, r.LocalRoles, nil)
+	}
+	return u.Roles
 }
 
 // RunningLeases is like Leases, but omits those of hosts' maintenance.

@@ -29,6 +29,9 @@ func (e *Enrollment) validRights(a Accounts, kind string, r rights) bool {
 	if kind != "agent" && (r.Group != "" || r.Ephemeral != 0) || r.Ephemeral < 0 || len(r.LocalRoles) > 0 {
 		return false
 	}
+	if r.UnixUsers != nil {
+		return false
+	}
 	if r.Group != "" {
 		return e.groups[r.Group] != nil && len(r.Roles) == 0 && len(r.Services) == 0
 	}

@@ -47,6 +47,9 @@ type Host struct {
 	// holds the keys that those roles may write. Such programs need both a role and the host's
 	// permission for each write. They use ordinary leases, and read only what their roles grant.
 	Local *interval.Set
+	// UnixUser is set if those programs call the agent's socket. Local then includes the keys of that
+	// user's services.
+	UnixUser string
 }
 
 // A Refusal says which rule a request breaks, and what to do about it.
@@ -142,8 +145,43 @@ func (h *Host) checkRole(key []byte) error {
 	if h.Local == nil || h.Local.Contains(key) {
 		return nil
 	}
-	return refuse("no local role of the host group %s may write %.200s: give the group one with 'muster ctl host-group grant %[1]s --local-role ROLE'", h.Group, key)
+	_, ref := h.classify(key)
+	switch {
+	case ref != nil && h.UnixUser != "":
+		return h.refuseUnixUser(ref)
+	case h.UnixUser != "":
+		return refuse("%s on %s may not write %.200s: give it a role with %s", h.UnixUser, h.Node, key,
+			h.adviseGrant("--local-role ROLE"))
+	case ref == nil:
+		return refuse("no local role of the host group %s may write %.200s: give the group one with %s",
+			h.Group, key, h.adviseGrant("--local-role ROLE"))
+	}
+
+	services, grant := "--services "+termescape.ShellWord(serviceName(serviceOf(ref))), "--local-role ROLE"
+	if !enroll.AllowsService(h.Services, serviceOf(ref)) {
+		grant += " " + services
+	}
+	return refuse("no local role of the host group %s may write %.200s: give the group one with %s and %s", h.Group, key,
+		termescape.Command("muster ctl role add ROLE --for app %s", services), h.adviseGrant(grant))
 }
+
+// refuseUnixUser names the one command that lets the Unix user register an instance.
+func (h *Host) refuseUnixUser(ref []byte) error {
+	name := serviceName(serviceOf(ref))
+	return refuse("%s on %s may not register %s: run %s", h.UnixUser, h.Node, name,
+		h.adviseGrant("--services "+termescape.ShellWord(name)))
+}
+
+// adviseGrant returns the command that grants rights to the host's group, or to its Unix user.
+func (h *Host) adviseGrant(flags string) string {
+	if h.UnixUser != "" {
+		flags += " --unix-user " + termescape.ShellWord(h.UnixUser)
+	}
+	return termescape.Command("muster ctl host-group grant %s %s", h.Group, flags)
+}
+
+// serviceOf returns the NS/SVC in a reference that classify has returned.
+func serviceOf(ref []byte) string { return string(ref[:bytes.LastIndexByte(ref, '/')]) }
 
 // checkService is CheckKey for a reference that classify has returned.
 func (h *Host) checkService(ref []byte) error {
@@ -158,6 +196,9 @@ func (h *Host) checkService(ref []byte) error {
 	}) {
 		return nil
 	}
+	if h.UnixUser != "" {
+		return h.refuseUnixUser(ref)
+	}
 	names := make([]string, len(h.Services))
 	for i, s := range h.Services {
 		names[i] = serviceName(s)
@@ -169,7 +210,7 @@ func (h *Host) checkService(ref []byte) error {
 	name := serviceName(string(service))
 	if h.Group != "" {
 		return refuse("node %s may register %s: to add %s, run %s", h.Node, allowed, name,
-			termescape.Command("muster ctl host-group grant %s --services %s", h.Group, termescape.ShellWord(name)))
+			h.adviseGrant("--services "+termescape.ShellWord(name)))
 	}
 	list := termescape.ShellWord(strings.Join(append(names, name), ","))
 	return refuse("node %s may register %s: to add %s, restart the agent with a token from %s", h.Node, allowed, name,

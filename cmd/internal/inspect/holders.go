@@ -26,8 +26,9 @@ func listHolders(s *auth.State, role string, now int64) []holder {
 	}
 
 	add := func(kind, name string, enrolls enroll.Kind, r enroll.Rights) {
+		h := enroll.Holder{Kind: kind, Name: name, Group: r.Group, UnixUsers: r.UnixUsers} // only a group's own
 		r = s.Resolve(r)
-		h := enroll.Holder{Kind: kind, Name: name, Roles: r.Roles, LocalRoles: r.LocalRoles, Group: r.Group}
+		h.Roles, h.LocalRoles = r.Roles, r.LocalRoles
 		all = append(all, holder{h, enrolls, r.Services})
 	}
 	addIdentities := func(hosts bool) {
@@ -40,7 +41,9 @@ func listHolders(s *auth.State, role string, now int64) []holder {
 
 	addIdentities(false)
 	for _, g := range s.Groups() {
-		add("group", g.Group, "", enroll.Rights{Roles: g.Roles, LocalRoles: g.LocalRoles, Services: g.Services})
+		rights := *g
+		rights.Group = ""
+		add("group", g.Group, "", rights)
 	}
 	for _, g := range s.Grants() {
 		token := *g

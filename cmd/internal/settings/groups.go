@@ -3,6 +3,7 @@ package settings
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/internal/files/yamlfile"
@@ -15,12 +16,24 @@ func parseGroup(f yamlfile.Field) (string, enroll.Rights, error) {
 		Services   []string `yaml:"services"`
 		Roles      []string `yaml:"role"`
 		LocalRoles []string `yaml:"local-role"`
+
+		UnixUsers map[string]unixUserEntry `yaml:"unix-users"`
 	}
 	if err := cmp.Or(f.Decode(&e), requireTexts(f)); err != nil {
 		return f.Name, enroll.Rights{}, err
 	}
 	services, err := ParseServices(e.Services)
-	return f.Name, enroll.Rights{Group: f.Name, Services: services, Roles: e.Roles, LocalRoles: e.LocalRoles}, err
+	g := enroll.Rights{Group: f.Name, Services: services, Roles: e.Roles, LocalRoles: e.LocalRoles}
+	if err != nil {
+		return f.Name, g, err
+	}
+
+	users, _ := f.Field("unix-users")
+	g.UnixUsers, err = parseUnixUsers(users, e.UnixUsers)
+	for _, u := range g.UnixUsers {
+		g.Services = simplifyServices(union(g.Services, u.Services)) // as the members do
+	}
+	return f.Name, g, err
 }
 
 func printGroup(g enroll.Rights) string {
@@ -28,6 +41,12 @@ func printGroup(g enroll.Rights) string {
 	f.addList("services", ServiceNames(g.Services))
 	f.addList("role", g.Roles)
 	f.addList("local-role", g.LocalRoles)
+	if len(g.UnixUsers) > 0 {
+		f = append(f, "unix-users:")
+	}
+	for _, u := range g.UnixUsers {
+		f.add("  "+scalar(u.Name), printUnixUser(u))
+	}
 	return f.block()
 }
 
@@ -36,7 +55,21 @@ const LocalRole = "local role "
 
 // DescribeGroup returns a line such as "service web" for each right of a group.
 func DescribeGroup(g *enroll.Rights) []string {
-	return union(label("service ", ServiceNames(g.Services)), label("role ", g.Roles), label(LocalRole, g.LocalRoles))
+	lines := union(label("service ", ServiceNames(g.Services)), label("role ", g.Roles), label(LocalRole, g.LocalRoles))
+	for _, u := range g.UnixUsers {
+		rights := DescribeGroup(&enroll.Rights{Services: u.Services, LocalRoles: u.Roles})
+		lines = append(lines, label("Unix user "+u.Name+": ", rights)...)
+	}
+	return lines
+}
+
+// rolesOf returns the roles of a group's agents and of all its programs.
+func rolesOf(g enroll.Rights) []string {
+	roles := slices.Concat(g.Roles, g.LocalRoles)
+	for _, u := range g.UnixUsers {
+		roles = append(roles, u.Roles...)
+	}
+	return union(roles)
 }
 
 func label(kind string, names []string) (lines []string) {
@@ -63,18 +96,22 @@ func (p *rightsPlanner) planGroup(o object, want enroll.Rights) {
 	if !p.change(o, d) {
 		return
 	}
+	if len(have.UnixUsers) > 0 && want.UnixUsers == nil {
+		want.UnixUsers = []enroll.UnixUser{} // nil would keep them, but is all that older members accept
+	}
 	p.after.groups[o.name] = want
 
 	both := enroll.Rights{
 		Group: o.name, Services: union(have.Services, want.Services),
 		Roles: union(have.Roles, want.Roles), LocalRoles: union(have.LocalRoles, want.LocalRoles),
+		UnixUsers: slices.Concat(have.UnixUsers, want.UnixUsers), // the members unite a user's entries
 	}
 	create := func(g enroll.Rights) auth.Change {
 		return auth.Change{Group: &enroll.GroupChange{Name: o.name, Create: true, Grant: g}}
 	}
-	p.reject(o, cmp.Or(p.checkRoles(union(want.Roles, want.LocalRoles)), p.checkChanges(create(want), create(both))))
+	p.reject(o, cmp.Or(p.checkRoles(rolesOf(want)), p.checkChanges(create(want), create(both))))
 
-	grant, revoke := p.phasesFor(d, union(have.Roles, have.LocalRoles), union(want.Roles, want.LocalRoles))
+	grant, revoke := p.phasesFor(d, rolesOf(have), rolesOf(want))
 	if d.Created || len(d.Added) > 0 {
 		p.addStep(grant, o, setRights(p.Cluster, enrolladmin.GroupSet, both))
 	}

@@ -66,7 +66,7 @@ func (p Purpose) Expand(role string) (r Prefixes, err error) {
 		r.Write = append(r.Write, configrecord.Reports+prefix)
 	}
 	if len(p.Publish) > 0 { // the readers' instances can veto a rollout
-		r.Read = append(r.Read, MissingFrom(lookupPrefixes(), r.Read)...)
+		r.Read = append(r.Read, MissingFrom(keyspace.LookupPrefixes(), r.Read)...)
 	}
 	for _, prefix := range p.Publish {
 		r.Read = append(r.Read, configrecord.Reports+prefix)
@@ -75,11 +75,8 @@ func (p Purpose) Expand(role string) (r Prefixes, err error) {
 	return r, nil
 }
 
-// lookupPrefixes returns what a role must read to look up services.
-func lookupPrefixes() []string { return []string{keyspace.Registry, keyspace.Replicas} }
-
 func (p Purpose) expandFor(role string) (Prefixes, error) {
-	r := Prefixes{Read: lookupPrefixes()}
+	r := Prefixes{Read: keyspace.LookupPrefixes()}
 	switch {
 	case !slices.Contains(Purposes(), p.For):
 		return r, errors.New("specify the role's purpose with --for app, viewer, metrics, operator or auditor")
@@ -120,8 +117,7 @@ func (p Purpose) expandFor(role string) (Prefixes, error) {
 
 	patterns, err := ParseServices(p.Services)
 	for _, pattern := range patterns {
-		path, _, _ := strings.Cut(pattern+"/", "*")
-		r.Write = append(r.Write, keyspace.Instances+path, keyspace.Health+path, keyspace.Held+path)
+		r.Write = append(r.Write, keyspace.ServicePrefixes(pattern)...)
 	}
 	return r, err
 }

@@ -165,7 +165,7 @@ func (p *rightsPlanner) remainingHolders() map[string][]string {
 		add(name, roles, p.want.holders[name])
 	}
 	for name, g := range p.after.groups {
-		add("group "+name, g.Roles, g.LocalRoles)
+		add("group "+name, rolesOf(g))
 	}
 	for _, t := range p.have.tokens {
 		if t.Group == "" {

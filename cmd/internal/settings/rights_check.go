@@ -86,28 +86,39 @@ func (p *rightsPlanner) withdrawnRoles() (roles []string) {
 		after := p.after.groups[name]
 		roles = append(roles, MissingFrom(g.Roles, after.Roles)...)
 		roles = append(roles, MissingFrom(g.LocalRoles, after.LocalRoles)...)
+		for _, u := range g.UnixUsers {
+			roles = append(roles, MissingFrom(u.Roles, after.UnixGrant(u.Name).Roles)...)
+		}
 	}
 	return MissingFrom(roles, []string{auth.Root})
 }
 
 func (p *rightsPlanner) tryGroup(ctx context.Context, name string) (running []string, _ error) {
 	// The roles may not exist yet, and do not matter for a host's services.
-	want := enroll.Rights{Group: name, Services: p.want.groups[name].Services}
-	return preview(ctx, p.Cluster, enrolladmin.GroupPreview, want)
+	after := p.after.groups[name]
+	want := enroll.Rights{Group: name, Services: after.Services, UnixUsers: slices.Clone(after.UnixUsers)}
+	for i := range want.UnixUsers {
+		want.UnixUsers[i].Roles = nil
+	}
+
+	r, err := preview(ctx, p.Cluster, enrolladmin.GroupPreview, want)
+	if err == nil && want.UnixUsers != nil && r.After == nil {
+		return nil, ErrNoUnixUsers
+	}
+	return r.Running, err
 }
 
-// preview returns the services with instances that a change would withdraw.
+// preview returns what a change would do.
 func preview[T enroll.Role | enroll.Rights](
 	ctx context.Context, c Cluster, m enrolladmin.Setter[T], want T,
-) (running []string, _ error) {
-	r, err := callAdmin(ctx, c, m, enroll.SetRequest[T]{Want: want, DryRun: true})
-	return r.Running, err
+) (enroll.SetResponse[T], error) {
+	return callAdmin(ctx, c, m, enroll.SetRequest[T]{Want: want, DryRun: true})
 }
 
 func (p *rightsPlanner) tryRole(ctx context.Context, name string) (running []string, _ error) {
 	try := func(granted permissions) ([]string, error) {
-		want := enroll.NewRole(name, granted.list())
-		return preview(ctx, p.Cluster, enrolladmin.RolePreview, *want)
+		r, err := preview(ctx, p.Cluster, enrolladmin.RolePreview, *enroll.NewRole(name, granted.list()))
+		return r.Running, err
 	}
 	if _, err := try(p.after.roles[name]); err != nil || len(p.have.roles[name]) == 0 {
 		return nil, err
@@ -129,6 +140,11 @@ func (p *rightsPlanner) findLoss(role, service string) (loses, keepsRole bool) {
 	for name, g := range p.have.groups {
 		check(g.Roles, p.after.groups[name].Roles)
 		check(g.LocalRoles, p.after.groups[name].LocalRoles)
+		for _, u := range g.UnixUsers {
+			if after := p.after.groups[name].UnixGrant(u.Name); !enroll.AllowsService(after.Services, service) {
+				check(u.Roles, after.Roles)
+			}
+		}
 	}
 	return loses, keepsRole
 }
@@ -136,7 +152,7 @@ func (p *rightsPlanner) findLoss(role, service string) (loses, keepsRole bool) {
 // anyoneMayRegister reports whether anyone but an administrator may register a service afterwards.
 func (p *rightsPlanner) anyoneMayRegister(service string) bool {
 	for _, g := range p.after.groups {
-		if enroll.AllowsService(g.Services, service) || p.mayRegister(union(g.Roles, g.LocalRoles), service) {
+		if enroll.AllowsService(g.Services, service) || p.mayRegister(rolesOf(g), service) {
 			return true
 		}
 	}

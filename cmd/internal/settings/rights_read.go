@@ -96,6 +96,9 @@ func (c Cluster) readEnrollment(ctx context.Context, s *state) error {
 	}
 	for _, g := range groups {
 		g.Services = simplifyServices(g.Services)
+		for i, u := range g.UnixUsers {
+			g.UnixUsers[i].Services = simplifyServices(u.Services)
+		}
 		s.groups[g.Group], s.hosts[g.Group] = g.Rights, g.Hosts
 	}
 

@@ -78,8 +78,11 @@ func (g *guard) authorizeWith(ctx context.Context, a access.Access, lastKnown bo
 		return ctx, nil
 	}
 	creds := access.Credentials{Token: token(ctx)}
-	if relayed.IsLocal(creds.Token, func(key string) string { return cmp.Or(metadata.ValueFromIncomingContext(ctx, key)...) }) {
-		creds.Token, creds.Local = "", true
+	if creds.Token != "" {
+		secret := relayed.LocalToken(cmp.Or(metadata.ValueFromIncomingContext(ctx, relayed.LocalKey)...))
+		if l, ok := secret.Parse(creds.Token); ok {
+			creds.Token, creds.Local = "", new(l)
+		}
 	}
 	authorize := (*access.Authorizer).Authorize
 	if lastKnown {

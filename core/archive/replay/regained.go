@@ -78,6 +78,11 @@ func (f *findings) addRights(holder string, had, has enroll.Rights) {
 	f.addLost(holder, "role", had.Roles, has.Roles, auth.Root)
 	f.addLost(holder, "local role", had.LocalRoles, has.LocalRoles, auth.Root)
 	f.addLost(holder, "service", had.Services, has.Services, "*/*")
+	for _, u := range had.UnixUsers {
+		now, who := has.UnixGrant(u.Name), "Unix user "+u.Name+" of "+holder
+		f.addLost(who, "local role", u.Roles, now.Roles, auth.Root)
+		f.addLost(who, "service", u.Services, now.Services, "*/*")
+	}
 }
 
 // addRole adds one line with all permissions that the role has lost.

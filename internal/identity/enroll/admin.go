@@ -51,7 +51,8 @@ type GroupChange struct {
 	Delete bool   `json:"delete,omitempty"`
 	// Replace lets Create replace the rights of an existing group.
 	Replace bool `json:"replace,omitempty"`
-	// Grant and Withdraw hold the roles, services and local roles to add and to remove.
+	// Grant and Withdraw hold the roles, services and local roles to add and to remove, and those of
+	// Unix users. A Unix user without lists in Withdraw loses everything.
 	Grant    Rights `json:"grant,omitzero"`
 	Withdraw Rights `json:"withdraw,omitzero"`
 	// Hosts lists the nodes that join the group. If Token is set, the token with that ID joins it

@@ -15,6 +15,19 @@ type UnixUser struct {
 	Services []string `json:"services,omitempty"` // sorted, in the form of Rights.Services
 }
 
+// IsEmpty reports whether u lists no roles and no services.
+func (u UnixUser) IsEmpty() bool { return len(u.Roles)+len(u.Services) == 0 }
+
+// SizeOfUnixUsers returns the total length of the names of the users, their roles and their services.
+func SizeOfUnixUsers(users []UnixUser) (bytes int) {
+	for _, u := range users {
+		for _, name := range slices.Concat([]string{u.Name}, u.Roles, u.Services) {
+			bytes += len(name)
+		}
+	}
+	return bytes
+}
+
 // UnixUser returns the grant of the named Unix user, or nil.
 func (r Rights) UnixUser(name string) *UnixUser {
 	i, found := slices.BinarySearchFunc(r.UnixUsers, name, func(u UnixUser, name string) int {
@@ -24,6 +37,14 @@ func (r Rights) UnixUser(name string) *UnixUser {
 		return nil
 	}
 	return &r.UnixUsers[i]
+}
+
+// UnixGrant is like UnixUser, but returns an empty grant in place of nil.
+func (r Rights) UnixGrant(name string) UnixUser {
+	if u := r.UnixUser(name); u != nil {
+		return *u
+	}
+	return UnixUser{}
 }
 
 // maxUnixName is the length of the longest name of a Unix user, in bytes.

@@ -37,6 +37,16 @@ func AllowsService(patterns []string, pattern string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool { return p == pattern || p == ns+"/*" || p == "*/*" })
 }
 
+// Withdraws reports whether replacing a host's rights r with next may end its instance of a service.
+// Unless the agent itself has registered the instance, any Unix user with that service may have.
+func (r Rights) Withdraws(service string, byAgent bool, next Rights) bool {
+	loses := func(u UnixUser) bool {
+		return AllowsService(u.Services, service) && !AllowsService(next.UnixGrant(u.Name).Services, service)
+	}
+	return (AllowsService(r.Services, service) && !AllowsService(next.Services, service)) ||
+		(!byAgent && slices.ContainsFunc(r.UnixUsers, loses))
+}
+
 // A SetRequest creates or replaces a Role, or the Rights of a host group.
 type SetRequest[T Role | Rights] struct {
 	Want   T    `json:"want"`
@@ -49,6 +59,9 @@ type SetRequest[T Role | Rights] struct {
 type SetResponse[T Role | Rights] struct {
 	Before  *T   `json:"before,omitempty"` // nil if it did not exist
 	Changed bool `json:"changed,omitempty"`
+	// After is the resulting group, which may keep more than was asked for. It is nil for a role, and
+	// from members of releases without Unix users.
+	After *T `json:"after,omitempty"`
 	// Running lists the withdrawn services that have instances, as NAMESPACE/SERVICE. Without Force,
 	// nothing was changed then.
 	Running []string `json:"running,omitempty"`
@@ -61,6 +74,10 @@ type Holder struct {
 	Roles      []string `json:"roles,omitempty"`
 	LocalRoles []string `json:"local_roles,omitempty"`
 	Group      string   `json:"group,omitempty"` // the host group from which the roles come
+
+	// UnixUsers lists the users that have the role. In the list for all roles, only a group has them,
+	// with all of their roles and services.
+	UnixUsers []UnixUser `json:"unix_users,omitempty"`
 }
 
 // A Reinstatement makes a shared token usable again, or for longer. It is also part of a replicated command.

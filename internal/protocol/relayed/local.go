@@ -65,11 +65,6 @@ func (t LocalToken) Parse(token string) (l enroll.Local, ok bool) {
 	return l, (own || l.Shared) && enroll.IsUnixName(l.UnixUser)
 }
 
-// IsLocal reports whether token is its sender's LocalToken. header returns the call's metadata.
-func IsLocal(token string, header func(key string) string) bool {
-	return strings.HasPrefix(token, localPrefix) && header(LocalKey) == token
-}
-
 // RacedWithChange reports whether a call that a certificate vouches for, because it has no token or a
 // LocalToken, was refused only because permissions changed while it ran. It can then be repeated.
 func RacedWithChange(token string, err error) bool {

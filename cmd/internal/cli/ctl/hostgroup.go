@@ -23,16 +23,32 @@ func hostGroupCommand(g *globals) *cobra.Command {
 the roles of their agents, and the local roles of their programs. A change applies to all connected
 hosts within two seconds. These commands require the root role, but an auditor may list.
 
-A program gets the local roles if it calls its host's agent without credentials, from a loopback
-address or through a Unix socket.`,
+With --unix-user, a grant gives services and local roles to one Unix user, whose programs call the
+agent's socket. Without it, a program gets the local roles if it calls one of the agent's other
+addresses without credentials, from a loopback address or through a Unix socket.`,
 		Example: `  muster ctl host-group add shop --services web
   muster ctl token create --for agent --group shop --uses 100
-  muster ctl host-group grant shop --services pay --local-role shop`,
+  muster ctl host-group grant shop --services pay --unix-user www-data`,
 	}
 	cmd.AddCommand(
 		hostGroupEditCommand(g, &cobra.Command{Use: "add", Short: "Add a host group", Example: `  muster ctl host-group add shop --services web,pay`}),
-		hostGroupEditCommand(g, &cobra.Command{Use: "grant", Short: "Give a group more services or roles", Example: `  muster ctl host-group grant shop --role templates`}),
-		hostGroupEditCommand(g, &cobra.Command{Use: "withdraw", Short: "Take services or roles from a group", Example: `  muster ctl host-group withdraw shop --services pay`}),
+		hostGroupEditCommand(g, &cobra.Command{
+			Use: "grant", Short: "Give a group more services or roles",
+			Long: `Give a group more services or roles. With --unix-user, that user's programs get the services and
+local roles on each host of the group. A service lets them register it and look up all services. It
+is also added to the group's services.`,
+			Example: `  muster ctl host-group grant shop --services web --unix-user www-data
+  muster ctl host-group grant shop --local-role jobs --unix-user cron
+  muster ctl host-group grant shop --role templates`,
+		}),
+		hostGroupEditCommand(g, &cobra.Command{
+			Use: "withdraw", Short: "Take services or roles from a group",
+			Long: `Take services or roles from a group. Its Unix users lose those services too, but keep the local roles
+that were granted to them. With --unix-user, only that user loses the services and local roles, or
+everything if none is given.`,
+			Example: `  muster ctl host-group withdraw shop --services pay
+  muster ctl host-group withdraw shop --unix-user cron`,
+		}),
 		hostGroupSetCommand(g), hostGroupJoinCommand(g), hostGroupListCommand(g), hostGroupDeleteCommand(g),
 	)
 	return cmd
@@ -41,6 +57,7 @@ address or through a Unix socket.`,
 // hostGroupEditCommand completes the command add, grant or withdraw.
 func hostGroupEditCommand(g *globals, cmd *cobra.Command) *cobra.Command {
 	var given groupRights
+	var unixUser string
 	verb := cmd.Name()
 	cmd.Use += " GROUP"
 	cmd.RunE = g.runForResult(hostGroupsResult{}, func(ctx context.Context, v *invocation, args []string) (_ result, err error) {
@@ -48,12 +65,15 @@ func hostGroupEditCommand(g *globals, cmd *cobra.Command) *cobra.Command {
 			return nil, badArgs("host-group %s needs one argument, the group's name", verb)
 		}
 		r, err := given.parse(v)
+		if err == nil && v.cmd.Flags().Changed("unix-user") {
+			r, err = rightsOfUnixUser(v, unixUser, r)
+		}
 		if err != nil {
 			return nil, err
 		}
 		c := enroll.GroupChange{Name: args[0], Create: verb == "add", Grant: r}
 		switch {
-		case verb != "add" && len(r.Services)+len(r.Roles)+len(r.LocalRoles) == 0:
+		case verb != "add" && len(r.Services)+len(r.Roles)+len(r.LocalRoles)+len(r.UnixUsers) == 0:
 			return nil, badArgs("host-group %s needs --services, --role or --local-role", verb)
 		case verb == "withdraw":
 			c.Grant, c.Withdraw = enroll.Rights{}, r
@@ -62,12 +82,22 @@ func hostGroupEditCommand(g *globals, cmd *cobra.Command) *cobra.Command {
 			}
 		}
 		group, err := callEnrollment(ctx, v, enrolladmin.GroupChange, c)
-		if err == nil && len(c.Grant.LocalRoles) > 0 {
+		switch {
+		case err != nil:
+			return nil, err
+		case len(c.Grant.UnixUsers) > 0 && group.UnixUser(unixUser) == nil: // an older member ignores the field
+			return nil, &failure{code: exitError, text: settings.ErrNoUnixUsers.Error()}
+		case len(c.Grant.LocalRoles) > 0:
 			v.notef(warningLocalRoles)
 		}
-		return v.listed(newHostGroupsResult(group), ""), err
+		v.noteKeptRoles(group.Rights, c.Withdraw.LocalRoles)
+		return v.listed(newHostGroupsResult(group), ""), nil
 	})
 	given.register(cmd)
+	if verb != "add" {
+		cmd.Flags().StringVar(&unixUser, "unix-user", "",
+			"the Unix `user` that --services and --local-role apply to: its name, or its number if it has no name")
+	}
 	return cmd
 }
 
@@ -114,12 +144,20 @@ func (v *invocation) checkWithdrawal(ctx context.Context, c enroll.GroupChange) 
 		return err // the member explains a missing group
 	}
 	has := groups[i].Rights
-	kept := slices.DeleteFunc(slices.Clone(has.Services), func(s string) bool { return slices.Contains(c.Withdraw.Services, s) })
+	kept, withdrawn := settings.MissingFrom(has.Services, c.Withdraw.Services), c.Withdraw.Services
 	hint := "the group has " + newRightsRow(has).summary()
+	for _, u := range c.Withdraw.UnixUsers {
+		held := has.UnixUser(u.Name)
+		if held == nil {
+			text := fmt.Sprintf("the group %s has no grant for the Unix user %s", c.Name, u.Name)
+			return &failure{code: exitError, text: text, hint: hint}
+		}
+		kept, withdrawn = settings.MissingFrom(held.Services, u.Services), u.Services
+	}
 	if missing := lostRights(c.Withdraw, has); missing != "" {
 		return &failure{code: exitError, text: fmt.Sprintf("the group %s does not have %s", c.Name, missing), hint: hint}
 	}
-	if slices.ContainsFunc(c.Withdraw.Services, func(s string) bool { return enroll.AllowsService(kept, s) }) {
+	if slices.ContainsFunc(withdrawn, func(s string) bool { return enroll.AllowsService(kept, s) }) {
 		return &failure{code: exitError, text: "a pattern with * would still allow these services: withdraw it too, and grant the services to keep", hint: hint}
 	}
 	return nil
@@ -129,9 +167,13 @@ func (v *invocation) checkWithdrawal(ctx context.Context, c enroll.GroupChange) 
 func lostRights(old, next enroll.Rights) string {
 	lost := enroll.Rights{Roles: settings.MissingFrom(old.Roles, next.Roles)}
 	lost.LocalRoles = settings.MissingFrom(old.LocalRoles, next.LocalRoles)
-	isKept := func(s string) bool { return enroll.AllowsService(next.Services, s) }
-	lost.Services = slices.DeleteFunc(slices.Clone(old.Services), isKept)
+	lost.Services, lost.UnixUsers = lostServices(old.Services, next.Services), lostByUnixUsers(old, next)
 	return strings.TrimPrefix(newRightsRow(lost).summary(), "-")
+}
+
+// lostServices returns the patterns in old that next does not cover.
+func lostServices(old, next []string) []string {
+	return slices.DeleteFunc(slices.Clone(old), func(s string) bool { return enroll.AllowsService(next, s) })
 }
 
 func hostGroupListCommand(g *globals) *cobra.Command {

@@ -28,7 +28,8 @@ func hostGroupJoinCommand(g *globals) *cobra.Command {
 		Long: `Move enrolled hosts into a group, whose permissions replace theirs. They need not enroll again. With
 --token, the token moves with its future hosts, and the present ones that are in no other group.
 
-If one of the hosts has an instance of a service that the group lacks, the command needs --force.`,
+If one of the hosts has an instance of a service that the group lacks, or that one of its Unix users
+would lose, the command needs --force.`,
 		Example: `  muster ctl host-group join shop h1 h2
   muster ctl host-group join shop --token 3f9a1c07be52`,
 	}
@@ -106,7 +107,7 @@ func (v *invocation) checkRunningServices(ctx context.Context, group string, hos
 		return err // the member explains a missing group
 	}
 
-	running := map[string]bool{}
+	running, bySocket := map[string]bool{}, false
 	instances := paging.Range{
 		Start: keyspace.Instances, End: sdk.PrefixEnd(keyspace.Instances),
 		Limit: 1000, Timeout: v.g.commandTimeout, Shrink: true,
@@ -114,8 +115,10 @@ func (v *invocation) checkRunningServices(ctx context.Context, group string, hos
 	err = instances.Each(ctx, v.client, func(kv sdk.KV) {
 		node, _ := keyspace.Claims(kv.Value)
 		service := path.Dir(kv.Key[len(keyspace.Instances):])
-		if enroll.AllowsService(hosts[node].Services, service) && !enroll.AllowsService(groups[i].Services, service) {
+		_, byAgent := keyspace.LeaseOwner(int64(kv.Lease))
+		if hosts[node].Withdraws(service, byAgent, groups[i].Rights) {
 			running[service] = true
+			bySocket = bySocket || (!byAgent && len(hosts[node].UnixUsers) > 0)
 		}
 	})
 	if err != nil || len(running) == 0 {
@@ -124,6 +127,9 @@ func (v *invocation) checkRunningServices(ctx context.Context, group string, hos
 
 	names := settings.ServiceNames(slices.Sorted(maps.Keys(running)))
 	grant := "muster ctl host-group grant " + group + " --services " + termescape.ShellWord(strings.Join(names, ","))
+	if bySocket {
+		grant += " --unix-user USER"
+	}
 	return &failure{
 		code: exitError, text: "this would withdraw services that have instances: " + strings.Join(names, ", "),
 		hint: "stop them first, add --force, or keep them with: " + grant,

@@ -29,27 +29,43 @@ type rightsRow struct {
 	Services   []string `json:"services"`
 	LocalRoles []string `json:"local_roles,omitempty"`
 	FreeAfter  float64  `json:"free_after_seconds,omitempty"` // zero unless ephemeral
+
+	UnixUsers []enroll.UnixUser `json:"unix_users,omitempty"`
 }
 
 func newRightsRow(r enroll.Rights) rightsRow {
 	row := rightsRow{Roles: append([]string{}, r.Roles...), Services: settings.ServiceNames(r.Services)}
 	row.Group, row.LocalRoles, row.FreeAfter = r.Group, r.LocalRoles, r.Ephemeral.Seconds()
+	for _, u := range r.UnixUsers {
+		u.Services = settings.ServiceNames(u.Services)
+		row.UnixUsers = append(row.UnixUsers, u)
+	}
 	return row
 }
 
 func (r rightsRow) summary() string {
 	all := prefixed("group=", r.Group) + prefixed(" roles=", strings.Join(r.Roles, ",")) + prefixed(" services=", strings.Join(r.Services, ",")) +
 		prefixed(" local-roles=", strings.Join(r.LocalRoles, ","))
+	for _, u := range r.UnixUsers {
+		all += " unix-user=" + summarizeUnixUser(u)
+	}
 	if r.FreeAfter > 0 {
 		all += " ephemeral"
 	}
 	return cmp.Or(strings.TrimSpace(all), "-")
 }
 
+func summarizeUnixUser(u enroll.UnixUser) string {
+	return u.Name + "(" + rightsRow{Services: u.Services, LocalRoles: u.Roles}.summary() + ")"
+}
+
 func (r rightsRow) printFields(t *text) {
 	printEach(t, "\"Role\" : %q\n", r.Roles)
 	printEach(t, "\"Service\" : %q\n", r.Services)
 	printEach(t, "\"LocalRole\" : %q\n", r.LocalRoles)
+	for _, u := range r.UnixUsers {
+		t.printf("\"UnixUser\" : %q\n", summarizeUnixUser(u))
+	}
 	if r.Group != "" {
 		t.printf("\"Group\" : %q\n", r.Group)
 	}

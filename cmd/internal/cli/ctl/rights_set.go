@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -87,7 +88,7 @@ func hostGroupSetCommand(g *globals) *cobra.Command {
 		Use:   "set GROUP",
 		Short: "Create a host group, or replace all of its permissions",
 		Long: `Create a host group, or replace its services, roles and local roles in one step. What the flags omit
-is withdrawn. The group keeps its hosts and tokens.` + setHelp,
+is withdrawn. The group keeps its hosts and tokens, and the grants and services of its Unix users.` + setHelp,
 		Example: `  muster ctl host-group set shop --services web,pay --local-role shop`,
 	}
 	cmd.RunE = g.runForResult(setResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
@@ -138,7 +139,7 @@ func set[T enroll.Role | enroll.Rights](
 	if response.Before != nil {
 		before = describe(response.Before)
 	}
-	done.Difference = settings.Compare(response.Before != nil, before, describe(&r.Want))
+	done.Difference = settings.Compare(response.Before != nil, before, describe(cmp.Or(response.After, &r.Want)))
 	done.Changed, done.DryRun = response.Changed, r.DryRun
 	return done, nil
 }

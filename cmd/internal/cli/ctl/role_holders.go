@@ -17,7 +17,8 @@ func roleHoldersCommand(g *globals) *cobra.Command {
 		Use:   "holders [role name]",
 		Short: "List everyone who has a role, and how",
 		Long: `List the users, identities, host groups and tokens that have the role, or any role. The last column
-names the group from which a host or token has it. Local roles are those of a host's programs.`,
+names the group from which a host or token has it. Local roles are those of a host's programs.
+Without a role, a group's line also has the services of its Unix users.`,
 		Example: `  muster ctl role holders root
   muster ctl role holders`,
 		RunE: g.runForResult(holdersResult{}, func(ctx context.Context, v *invocation, args []string) (result, error) {
@@ -66,15 +67,20 @@ func (r holdersResult) simple(t *text) { t.list(r) }
 func (r holdersResult) fields(t *text) {
 	for _, h := range r.Holders {
 		t.printf("\"Kind\" : %q\n\"Name\" : %q\n", h.Kind, h.Name)
-		rightsRow{Group: h.Group, Roles: h.Roles, LocalRoles: h.LocalRoles}.printFields(t)
+		row := rolesOfHolder(h)
+		row.Group = h.Group
+		row.printFields(t)
 		t.printf("\n")
 	}
 }
 
 func (r holdersResult) table() (header []string, rows [][]string) {
 	for _, h := range r.Holders {
-		roles := rightsRow{Roles: h.Roles, LocalRoles: h.LocalRoles}.summary()
-		rows = append(rows, []string{h.Kind, h.Name, roles, rightsRow{Group: h.Group}.summary()})
+		rows = append(rows, []string{h.Kind, h.Name, rolesOfHolder(h).summary(), rightsRow{Group: h.Group}.summary()})
 	}
 	return []string{"kind", "name", "roles", "through"}, rows
+}
+
+func rolesOfHolder(h enroll.Holder) rightsRow {
+	return newRightsRow(enroll.Rights{Roles: h.Roles, LocalRoles: h.LocalRoles, UnixUsers: h.UnixUsers})
 }

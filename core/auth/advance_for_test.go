@@ -21,6 +21,7 @@ func TestAnAuthenticationEndsOnlyWithItsOwnCredentials(t *testing.T) {
 	}
 	s, local := auth.New(), enroll.LocalUser("h")
 	oldest := map[string]uint64{"u": 1, "root": 1, "client:c": 1, "client:d": 1, "agent:h": 1, local: 1}
+	oldest[local+":www"] = 1
 	for i, step := range []struct {
 		change any
 		ends   []string
@@ -36,7 +37,7 @@ func TestAnAuthenticationEndsOnlyWithItsOwnCredentials(t *testing.T) {
 		{auth.Change{Revoke: "client:d"}, []string{"client:d"}},
 		{add(enroll.Client, "d", "4", ""), nil},
 		{add(enroll.Agent, "h", "5", ""), nil},
-		{add(enroll.Agent, "h", "6", "g"), []string{"agent:h", local}},
+		{add(enroll.Agent, "h", "6", "g"), []string{"agent:h", local, local + ":www"}},
 		{&request{AuthUserDelete: &pb.AuthUserDeleteRequest{Name: "u"}}, []string{"u"}},
 		{&request{AuthEnable: &pb.AuthEnableRequest{}}, slices.Collect(maps.Keys(oldest))},
 		{&request{AuthRoleAdd: &pb.AuthRoleAddRequest{Name: "r"}}, nil},

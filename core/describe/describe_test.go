@@ -77,4 +77,10 @@ func TestGrantToAHostGroupNamesItsRights(t *testing.T) {
 	if got, want := d.Action+" "+d.Detail, "host-group grant fleet local-roles=support"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
+
+	change.Grant = enroll.Rights{UnixUsers: []enroll.UnixUser{{Name: "www", Services: []string{"default/web"}}}}
+	d = Enrollment(&auth.Change{Group: &change})
+	if got, want := d.Action+" "+d.Detail, "host-group grant fleet unix-user=www services=default/web"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
 }

@@ -37,14 +37,19 @@ func AllowsService(patterns []string, pattern string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool { return p == pattern || p == ns+"/*" || p == "*/*" })
 }
 
-// Withdraws reports whether replacing a host's rights r with next may end its instance of a service.
-// Unless the agent itself has registered the instance, any Unix user with that service may have.
-func (r Rights) Withdraws(service string, byAgent bool, next Rights) bool {
-	loses := func(u UnixUser) bool {
-		return AllowsService(u.Services, service) && !AllowsService(next.UnixGrant(u.Name).Services, service)
+// Losers returns who may have registered a host's instance of a service, and could not if next
+// replaced the host's rights r. That is some of its Unix users, or else "" for the host as a whole.
+// The argument byAgent says that the agent has registered the instance.
+func (r Rights) Losers(service string, byAgent bool, next Rights) (names []string) {
+	for _, u := range r.UnixUsers {
+		if !byAgent && AllowsService(u.Services, service) && !AllowsService(next.UnixGrant(u.Name).Services, service) {
+			names = append(names, u.Name)
+		}
 	}
-	return (AllowsService(r.Services, service) && !AllowsService(next.Services, service)) ||
-		(!byAgent && slices.ContainsFunc(r.UnixUsers, loses))
+	if names == nil && AllowsService(r.Services, service) && !AllowsService(next.Services, service) {
+		return []string{""}
+	}
+	return names
 }
 
 // A SetRequest creates or replaces a Role, or the Rights of a host group.

@@ -63,14 +63,17 @@ const (
 //	Kind = "member" | "agent" | "link" | "client"
 //
 //	Rights = {                   these fields are also part of the types that say so
-//	  "group"?: string,          the host group that the three lists come from
+//	  "group"?: string,          the host group that the four lists come from
 //	  "roles"?: [string],
 //	  "services"?: [string],     what an agent may register: "shop/web", "shop/*" or "*/*"
 //	  "local_roles"?: [string],  the roles of a host's programs that present no credentials
+//	  "unix_users"?: [UnixUser], the grants for the socket of a host's agent
 //	  "ephemeral"?: duration     how long after a host's loss its name is freed
 //	}
 //
 //	Group = {Rights, "hosts": number}
+//
+//	UnixUser = {"name": string, "roles"?: [string], "services"?: [string]}
 //
 //	Grant = {                    the cluster's record of a token
 //	  "id": string,
@@ -179,9 +182,10 @@ type EnrollmentClient interface {
 	GroupChange(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
 	// GroupSet creates a host group or replaces its rights. "running" lists
 	// the withdrawn services that have instances; unless "force" is set, nothing was changed then.
+	// Without "unix_users", the group keeps its Unix users and their services.
 	//
 	//	Request:  {"want": Rights, "dry_run"?: bool, "force"?: bool}
-	//	Response: {"before"?: Rights, "changed"?: bool, "running"?: [string]}
+	//	Response: {"before"?: Rights, "after"?: Rights, "changed"?: bool, "running"?: [string]}
 	GroupSet(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
 	// RoleSet is like GroupSet for a role, and needs no CAs. Types are those of etcd's permissions.
 	//
@@ -195,7 +199,7 @@ type EnrollmentClient interface {
 	//
 	//	Request:  string
 	//	Response: [{"kind": "user" | "identity" | "group" | "token", "name": string,
-	//	            "roles"?: [string], "local_roles"?: [string], "group"?: string}]
+	//	            "roles"?: [string], "local_roles"?: [string], "unix_users"?: [UnixUser], "group"?: string}]
 	RoleHolders(ctx context.Context, in *wrapperspb.BytesValue, opts ...grpc.CallOption) (*wrapperspb.BytesValue, error)
 	// TokenReinstate makes a token for several hosts usable again, or for longer. It needs authentication.
 	//
@@ -481,14 +485,17 @@ func (c *enrollmentClient) TrustAddresses(ctx context.Context, in *wrapperspb.By
 //	Kind = "member" | "agent" | "link" | "client"
 //
 //	Rights = {                   these fields are also part of the types that say so
-//	  "group"?: string,          the host group that the three lists come from
+//	  "group"?: string,          the host group that the four lists come from
 //	  "roles"?: [string],
 //	  "services"?: [string],     what an agent may register: "shop/web", "shop/*" or "*/*"
 //	  "local_roles"?: [string],  the roles of a host's programs that present no credentials
+//	  "unix_users"?: [UnixUser], the grants for the socket of a host's agent
 //	  "ephemeral"?: duration     how long after a host's loss its name is freed
 //	}
 //
 //	Group = {Rights, "hosts": number}
+//
+//	UnixUser = {"name": string, "roles"?: [string], "services"?: [string]}
 //
 //	Grant = {                    the cluster's record of a token
 //	  "id": string,
@@ -597,9 +604,10 @@ type EnrollmentServer interface {
 	GroupChange(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
 	// GroupSet creates a host group or replaces its rights. "running" lists
 	// the withdrawn services that have instances; unless "force" is set, nothing was changed then.
+	// Without "unix_users", the group keeps its Unix users and their services.
 	//
 	//	Request:  {"want": Rights, "dry_run"?: bool, "force"?: bool}
-	//	Response: {"before"?: Rights, "changed"?: bool, "running"?: [string]}
+	//	Response: {"before"?: Rights, "after"?: Rights, "changed"?: bool, "running"?: [string]}
 	GroupSet(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
 	// RoleSet is like GroupSet for a role, and needs no CAs. Types are those of etcd's permissions.
 	//
@@ -613,7 +621,7 @@ type EnrollmentServer interface {
 	//
 	//	Request:  string
 	//	Response: [{"kind": "user" | "identity" | "group" | "token", "name": string,
-	//	            "roles"?: [string], "local_roles"?: [string], "group"?: string}]
+	//	            "roles"?: [string], "local_roles"?: [string], "unix_users"?: [UnixUser], "group"?: string}]
 	RoleHolders(context.Context, *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error)
 	// TokenReinstate makes a token for several hosts usable again, or for longer. It needs authentication.
 	//

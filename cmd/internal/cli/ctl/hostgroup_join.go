@@ -107,7 +107,8 @@ func (v *invocation) checkRunningServices(ctx context.Context, group string, hos
 		return err // the member explains a missing group
 	}
 
-	running, bySocket := map[string]bool{}, false
+	running := map[string]bool{}
+	needed := map[string][]string{} // the services to grant, by Unix user, or by "" for the group alone
 	instances := paging.Range{
 		Start: keyspace.Instances, End: sdk.PrefixEnd(keyspace.Instances),
 		Limit: 1000, Timeout: v.g.commandTimeout, Shrink: true,
@@ -116,22 +117,26 @@ func (v *invocation) checkRunningServices(ctx context.Context, group string, hos
 		node, _ := keyspace.Claims(kv.Value)
 		service := path.Dir(kv.Key[len(keyspace.Instances):])
 		_, byAgent := keyspace.LeaseOwner(int64(kv.Lease))
-		if hosts[node].Withdraws(service, byAgent, groups[i].Rights) {
-			running[service] = true
-			bySocket = bySocket || (!byAgent && len(hosts[node].UnixUsers) > 0)
+		for _, user := range hosts[node].Losers(service, byAgent, groups[i].Rights) {
+			running[service], needed[user] = true, append(needed[user], service)
 		}
 	})
 	if err != nil || len(running) == 0 {
 		return err
 	}
 
-	names := settings.ServiceNames(slices.Sorted(maps.Keys(running)))
-	grant := "muster ctl host-group grant " + group + " --services " + termescape.ShellWord(strings.Join(names, ","))
-	if bySocket {
-		grant += " --unix-user USER"
+	var grants []string
+	for _, user := range slices.Sorted(maps.Keys(needed)) {
+		services := strings.Join(settings.ServiceNames(slices.Compact(slices.Sorted(slices.Values(needed[user])))), ",")
+		grant := "muster ctl host-group grant " + group + " --services " + termescape.ShellWord(services)
+		if user != "" {
+			grant += " --unix-user " + termescape.ShellWord(user)
+		}
+		grants = append(grants, grant)
 	}
+	names := settings.ServiceNames(slices.Sorted(maps.Keys(running)))
 	return &failure{
 		code: exitError, text: "this would withdraw services that have instances: " + strings.Join(names, ", "),
-		hint: "stop them first, add --force, or keep them with: " + grant,
+		hint: "stop them first, add --force, or keep them with: " + strings.Join(grants, " && "),
 	}
 }

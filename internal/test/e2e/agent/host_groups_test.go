@@ -226,3 +226,55 @@ func TestCtlWithoutAProfileSaysHowToGetOne(t *testing.T) {
 		}
 	}
 }
+
+func TestGrantsToUnixUsersAreShownAndGuarded(t *testing.T) {
+	slot.Parallel(t)
+	c := harness.StartManaged(t, 1)
+	c.Run(t, "role add jobs --for app", "host-group add fleet --local-role jobs", "host-group add idle --services web",
+		"host-group grant fleet --services web,pay --unix-user www",
+		"host-group grant fleet --local-role jobs --unix-user 4000")
+	h := harness.NewEnrolledHost(t, harness.HostWithWeb)
+	h.Run(t, nil, "--enroll-file", c.TokenFile(t, "--for=agent", "--group=fleet"), "--node-name=h1")
+	harness.AwaitAddresses(t, h.DNS, harness.WebName, "10.0.0.7")
+
+	const www, jobs = "unix-user=www(services=pay,web)", "unix-user=4000(local-roles=jobs)"
+	harness.WantText(t, c.TryCtl(t, "host-group", "withdraw", "fleet", "--local-role=jobs").Stderr, "4000 keeps")
+	harness.WantText(t, c.Ctl(t, "host-group", "set", "fleet"), "unchanged")
+	harness.WantText(t, c.Ctl(t, "host-group", "list"), "services=pay,web "+jobs+" "+www)
+	harness.WantText(t, c.Ctl(t, "role", "holders", "jobs"), "group, fleet, "+jobs, "agent:h1, "+jobs)
+	harness.WantText(t, c.Ctl(t, "role", "holders"), www)
+
+	dump := c.Ctl(t, "settings")
+	harness.WantText(t, dump,
+		"    unix-users:\n      \"4000\": {local-role: [jobs]}\n      www: {services: [pay, web]}\n")
+	c.Ctl(t, "apply", "--check", harness.WriteFile(t, "dump.yaml", dump))
+	apply := func(sections string) string {
+		return "apply --yes " + harness.WriteFile(t, "settings.yaml", "version: 1\n"+sections+"\nend: true\n")
+	}
+
+	// No agent has registered this instance, so a Unix user may have.
+	c.Run(t, `put /muster/v1/inst/default/pay/x {"node":"h1"}`)
+	for command, want := range map[string]string{
+		apply("host-groups: {fleet: {services: [web, pay]}}"):            "services that have instances (pay)",
+		apply("host-groups: {fleet: {unix-users: {a: {role: jobs}}}}"):   "role",
+		apply("host-groups: {fleet: {unix-users: {a: {services: ''}}}}"): "is empty",
+		apply("roles: {}") + " --prune":                                  "has holders (group fleet)",
+
+		"host-group join idle h1":                                  "grant idle --services pay --unix-user www",
+		"host-group grant fleet --local-role root --unix-user www": "cannot be local roles",
+		"host-group grant fleet --role jobs --unix-user www":       "use --local-role",
+		"host-group grant fleet --services db --unix-user=":        "is empty",
+		"host-group grant fleet --services db --unix-user a,b":     "cannot be the name of a Unix user",
+		"host-group withdraw fleet --unix-user ww":                 "no grant for the Unix user ww",
+		"host-group withdraw fleet --services db --unix-user www":  "does not have",
+	} {
+		requireCtlRefuses(t, c, command, want)
+	}
+
+	c.Run(t, "host-group withdraw fleet --services pay", "host-group withdraw fleet --unix-user 4000")
+	harness.WantText(t, c.Ctl(t, "host-group", "list"), "services=web unix-user=www(services=web)\n")
+	c.Run(t, apply("host-groups: {fleet: {services: web, unix-users: {db: {services: db}}}}"))
+	harness.WantText(t, c.Ctl(t, "host-group", "list"), "services=db,web unix-user=db(services=db)\n")
+	c.Run(t, apply("host-groups: {fleet: {services: web}}"))
+	harness.WantText(t, c.Ctl(t, "host-group", "list"), "hosts=1, services=web\n")
+}

@@ -38,7 +38,11 @@ func TestClustersAreUpgradedUnderLoad(t *testing.T) {
 	if oldProgram == "" {
 		oldProgram = prereq.Released(t, "oldprogram")
 		t.Run("locks", func(t *testing.T) { checkLockPairs(t, old) })
-		t.Run("roles", func(t *testing.T) { harness.StartRoleMatrix(t, old).Check(t) })
+		t.Run("roles", func(t *testing.T) {
+			x := harness.StartRoleMatrix(t, old)
+			x.Check(t)
+			t.Run("grants", func(t *testing.T) { checkUnixGrants(t, x.ManagedCluster, old) })
+		})
 		t.Run("drains", func(t *testing.T) { checkMixedDrains(t, old) })
 		if exec.Command("unshare", "-rn", "ip", "link", "set", "lo", "up").Run() == nil {
 			runInNamespace(t, oldProgramEnv+"="+oldProgram)

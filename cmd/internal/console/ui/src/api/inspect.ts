@@ -249,6 +249,7 @@ export type RoleHolder = {
   name: string
   roles?: string[]
   local_roles?: string[]
+  unix_users?: { name: string; roles?: string[]; services?: string[] }[]
   group?: string
   for?: 'member' | 'agent' | 'link' | 'client'
   services?: string[]

@@ -44,6 +44,18 @@ export function Holders({ role, grantable }: Props) {
       {holder.local_roles?.map((name) => (
         <Badge key={`local ${name}`}>{t('{role}, for local programs', { role: visible(name) })}</Badge>
       ))}
+      {holder.unix_users?.flatMap(({ name, roles, services }) => [
+        roles && (
+          <Badge key={`roles ${name}`}>
+            {t('{roles}, for the Unix user {user}', { roles: visible(roles.join(', ')), user: visible(name) })}
+          </Badge>
+        ),
+        services && (
+          <Badge key={`services ${name}`}>
+            {t('The Unix user {user} registers {services}', { user: visible(name), services: visible(services.join(', ')) })}
+          </Badge>
+        ),
+      ])}
     </div>
   )
   const actions = (holder: RoleHolder) =>

@@ -52,8 +52,8 @@ func (s *State) editUnixUsers(users []enroll.UnixUser, c *enroll.GroupChange) (e
 	}
 
 	if len(edited) > maxUnixUsers || enroll.SizeOfUnixUsers(edited) > maxUnixBytes {
-		return nil, refuse(enroll.LimitReached, "a host group can have %d Unix users, whose grants name at most %d KiB "+
-			"of users, roles and services: withdraw some, or split the group", maxUnixUsers, maxUnixBytes>>10)
+		return nil, refuse(enroll.LimitReached, "a host group can have %d Unix users, whose grants name at most "+
+			"%d KiB of users, roles and services: withdraw some, or split the group", maxUnixUsers, maxUnixBytes>>10)
 	}
 	return edited, nil
 }

@@ -180,7 +180,7 @@ func (p Permit) checkTxn(r *txnRequest) error {
 	}
 	for i := range r.compare {
 		if err := p.checkCompare(&r.compare[i]); err != nil {
-			return err
+			return p.explainCompare(r.compare[i].key, err)
 		}
 	}
 	for _, ops := range [...][]operation{r.success, r.failure} {

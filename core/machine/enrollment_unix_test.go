@@ -69,6 +69,10 @@ func TestAUnixUserHasOnlyItsOwnGrant(t *testing.T) {
 			"www on a may not register db.shop: run 'muster ctl host-group grant a --services db.shop --unix-user www'",
 		},
 		{www, put("/muster/v1/inst/default/pay/y", wwws), "grant a --services pay --unix-user www'"},
+		{
+			cron, &pb.TxnRequest{Compare: []*pb.Compare{{Key: []byte("/muster/v1/inst/default/db/x")}}},
+			"grant a --services db --unix-user cron'",
+		},
 		{"local:a", put("/muster/v1/inst/default/db/x", 0), "grant a --local-role ROLE --services db'"},
 		{"local:a", put("/muster/v1/inst/default/web/y", 0), "grant a --local-role ROLE'"},
 	} {

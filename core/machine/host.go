@@ -42,6 +42,16 @@ func (p Permit) checkTarget(key, end []byte, deletes bool) error {
 	return err
 }
 
+// explainCompare adds the remedy to the refusal of a comparison. A registration begins by comparing
+// its instance's key, which a Unix user whose roles allow no lookups may not read.
+func (p Permit) explainCompare(key []byte, err error) error {
+	h := p.access.Host()
+	if h != nil && h.UnixUser != "" && h.Governs(key) && errors.Is(err, auth.ErrPermissionDenied) {
+		return cmp.Or(denied(h.CheckKey(key)), err)
+	}
+	return err
+}
+
 func (p Permit) stored(key []byte) (value []byte, lease int64, ok bool) {
 	r, ok := p.state.Get(key)
 	if !ok {

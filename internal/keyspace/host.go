@@ -161,8 +161,8 @@ func (h *Host) checkRole(key []byte) error {
 	if !enroll.AllowsService(h.Services, serviceOf(ref)) {
 		grant += " " + services
 	}
-	return refuse("no local role of the host group %s may write %.200s: give the group one with %s and %s", h.Group, key,
-		termescape.Command("muster ctl role add ROLE --for app %s", services), h.adviseGrant(grant))
+	return refuse("no local role of the host group %s may write %.200s: give the group one with %s and %s",
+		h.Group, key, termescape.Command("muster ctl role add ROLE --for app %s", services), h.adviseGrant(grant))
 }
 
 // refuseUnixUser names the one command that lets the Unix user register an instance.

@@ -15,8 +15,9 @@ type ProbeScope int
 const (
 	// ProbeNone allows no connections. It is the default.
 	ProbeNone ProbeScope = iota
-	// ProbeHosts allows those to instances that an agent has registered at its host's own address. Use
-	// it in a program that answers other hosts, whose answers would reveal which ports are open.
+	// ProbeHosts allows those to instances that an agent has registered at its host's own address, and
+	// to kept instances at that address. Use it in a program that answers other hosts, whose answers
+	// would reveal which ports are open.
 	ProbeHosts
 	// ProbeAll allows those to any instance.
 	ProbeAll

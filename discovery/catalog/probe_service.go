@@ -161,12 +161,12 @@ func (p *probedService) mayProbe(site *Snapshot, scope ProbeScope, i *InstanceVi
 		return e != nil
 	}
 
-	host, _ := site.Host(i.Instance.Node)
 	for _, r := range p.kept {
 		if i.contact.kept && r.Instance.ID == i.Instance.ID {
-			host.Addr = r.HostAddr
+			return e.Addr == r.HostAddr // only the instances on an agent's host are kept
 		}
 	}
+	host, _ := site.Host(i.Instance.Node)
 	return i.Instance.Owner == i.Instance.Node && e.Addr == host.Addr
 }
 

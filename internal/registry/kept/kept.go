@@ -1,9 +1,10 @@
 // Package kept defines the records with which a small service survives its agents.
 //
 // Shortly before the lease of a silent agent expires, the leader copies the agent's healthy
-// instances to /muster/v1/kept/<ns>/<svc>/<id>. The instances then expire as usual, so listings and
-// sessions are unaffected. A reader sends traffic to a kept instance only while it can connect to
-// it; see package catalog. The leader deletes the record when that must no longer happen.
+// instances to /muster/v1/kept/<ns>/<svc>/<id>. It does the same for the programs that connect
+// through that agent. The instances then expire as usual, so listings and sessions are unaffected.
+// A reader sends traffic to a kept instance only while it can connect to it; see package catalog.
+// The leader deletes the record when that must no longer happen.
 package kept
 
 import (
@@ -19,7 +20,7 @@ import (
 // version is the format version of the values that Encode returns.
 const version = 1
 
-// A Record is an instance as it was when its agent's lease expired.
+// A Record is an instance as it was when its lease expired.
 type Record struct {
 	Instance registry.Instance `json:"instance"`
 	Health   *registry.Health  `json:"health,omitempty"`
@@ -28,6 +29,8 @@ type Record struct {
 	// Lease and Rev are the lease and the last revision of the instance's key.
 	Lease int64 `json:"lease,string"`
 	Rev   int64 `json:"rev"`
+	// Relayed is set if Lease is not the agent's, but that of a program on its host.
+	Relayed bool `json:"relayed,omitempty"`
 	// HostAddr is the host's own address.
 	HostAddr string `json:"host_addr,omitempty"`
 	// Heard is when the host was last heard, and Until is when the record ends.

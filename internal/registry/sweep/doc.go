@@ -5,6 +5,7 @@
 //
 //   - A host whose renewal is overdue becomes suspect, unless a member may be at fault (overdue.go).
 //   - The last instances of a service are kept when their agents' leases expire (kept.go).
+//     So are those of the sidecars and programs behind a silent agent (relayed.go).
 //   - An expired instance ends when others have taken over its traffic (takeovers.go), or when its
 //     address has a new owner (addresses.go). It leaves the lookups that others have taken over
 //     (displace.go).

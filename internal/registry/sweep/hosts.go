@@ -51,6 +51,8 @@ type sweptHost struct {
 	lease lease.Lease
 	// ended is when the host left or was found to be lost, even if that could not be written.
 	ended time.Time
+	// silent is when the agent was last found to be silent; see relayed.go.
+	silent time.Time
 	// outdated is since when the host's instances or its lease have contradicted the record.
 	outdated time.Time
 	// marked is set once the host's address key is known to need no mark of the loss.
@@ -135,10 +137,10 @@ func hasInstance(v *machine.View, registry *catalog.Snapshot, node string, match
 }
 
 // isContradictedBy reports whether an instance shows that a host which is lost or has left is
-// running. The instances that a host leaves behind do not.
+// running. The instances that a host leaves behind do not, nor do suspects.
 func (h *sweptHost) isContradictedBy(i *catalog.InstanceView) bool {
 	leftBehind := !h.Left.IsZero() && (i.Lease == h.Lease || i.Rev < h.rev)
-	return !leftBehind && h.ShowsRunning(i.Instance.Node, i.Instance.Owner)
+	return !leftBehind && !i.Suspect && h.ShowsRunning(i.Instance.Node, i.Instance.Owner)
 }
 
 // isSupersededBy reports whether an instance shows that a later process has adopted the lease.
@@ -160,6 +162,20 @@ func (h *sweptHost) isOutdated(v *machine.View, registry *catalog.Snapshot, node
 	return h.State(leased, false) != hostrecord.Up && hasInstance(v, registry, node, h.isContradictedBy)
 }
 
+// graceTime returns how long an outdated record stays. When an agent's lease ends, the sidecars that
+// connected through it look alive until their own leases expire.
+func (h *sweptHost) graceTime(v *machine.View, instances []*catalog.InstanceView, leased bool) time.Duration {
+	grace := outdatedGrace
+	if leased || !h.Lost.IsZero() || !h.Left.IsZero() {
+		return grace
+	}
+	for _, i := range instances {
+		l, _ := v.Leases.Lookup(i.Lease)
+		grace = max(grace, time.Duration(l.TTL)*time.Second+electionSlack)
+	}
+	return grace
+}
+
 // plan adds the changes of the hosts' keys to p. It reports whether a change is waiting for
 // outdatedGrace to pass.
 func (s *hostRecords) plan(p *plan, v *machine.View, registry *catalog.Snapshot, now time.Time) (waiting bool) {
@@ -179,7 +195,7 @@ func (s *hostRecords) plan(p *plan, v *machine.View, registry *catalog.Snapshot,
 			h.outdated = cmp.Or(h.outdated, now)
 			if h.Inferred {
 				p.add(deletes, keyChange{key: hostrecord.HostKey(node), rev: h.rev})
-			} else if now.Sub(h.outdated) >= outdatedGrace {
+			} else if now.Sub(h.outdated) >= h.graceTime(v, registry.Node(node), leased) {
 				s.planRemoval(p, v, node)
 			}
 			waiting = true

@@ -52,16 +52,16 @@ func (late renewals) anyExpiring() bool {
 }
 
 // planKept returns the changes of the records of kept instances.
-func (s *state) planKept(e *evidence, owners *addressOwners) *plan {
+func (s *state) planKept(e *evidence, owners *addressOwners, stranded []registry.Ref) *plan {
 	k := keeper{state: s, evidence: e, addresses: owners, takeovers: newTakeovers(e, &s.hosts, s.spareKept)}
 	p := &plan{}
-	k.plan(p)
+	k.plan(p, stranded)
 	s.spareKept = k.takeovers.after
 	return p
 }
 
 // plan adds the changes of the records to p.
-func (k *keeper) plan(p *plan) {
+func (k *keeper) plan(p *plan, stranded []registry.Ref) {
 	history := k.view.History.String()
 	for _, h := range k.hosts.records {
 		wasUp := h.Left.IsZero() && (h.ended.IsZero() || k.now.Sub(h.ended) < k.hosts.suspectTime)
@@ -89,24 +89,39 @@ func (k *keeper) plan(p *plan) {
 		}
 	}
 
+	for _, i := range k.expiringInstances(stranded) {
+		h, change := k.hosts.records[i.Instance.Node], changeOf(k.view, kept.Key(i.Instance.Ref()))
+		if room <= 0 || h == nil || change.rev != 0 || !k.isAmongLast(i) {
+			continue
+		}
+		instance := changeOf(k.view, i.Instance.Ref().InstanceKey())
+		instance.keep = true
+		if r := k.newKept(k.view, h, i, k.now.Add(k.late[i.Lease].Remaining)); k.mayKeep(r) {
+			change.value, change.with = r.Encode(), &instance
+			p.add(keptPuts, change)
+			room--
+		}
+	}
+}
+
+// expiringInstances returns the agents' own instances that are about to expire, and the stranded ones.
+func (k *keeper) expiringInstances(stranded []registry.Ref) (found []*catalog.InstanceView) {
 	for node, h := range k.hosts.records {
 		if !k.late.isExpiring(h.Lease) {
 			continue
 		}
 		for _, i := range k.registry.Node(node) {
-			change := changeOf(k.view, kept.Key(i.Instance.Ref()))
-			if room <= 0 || change.rev != 0 || i.Lease != h.Lease || !k.isAmongLast(i) {
-				continue
-			}
-			instance := changeOf(k.view, i.Instance.Ref().InstanceKey())
-			instance.keep = true
-			if r := k.newKept(k.view, h, i, k.now.Add(k.late[h.Lease].Remaining)); k.mayKeep(r) {
-				change.value, change.with = r.Encode(), &instance
-				p.add(keptPuts, change)
-				room--
+			if i.Lease == h.Lease {
+				found = append(found, i)
 			}
 		}
 	}
+	for _, ref := range stranded {
+		if i := k.registry.Instance(ref.NS, ref.Svc, ref.ID); i != nil && !i.Instance.Worker {
+			found = append(found, i)
+		}
+	}
+	return found
 }
 
 // isAmongLast reports whether i is healthy, and its service has few other healthy instances that stay.
@@ -128,7 +143,7 @@ func (s *state) newKept(v *machine.View, h *sweptHost, i *catalog.InstanceView, 
 	r := &kept.Record{
 		Instance: i.Instance, Health: i.Health, Lease: i.Lease, Rev: changeOf(v, i.Instance.Ref().InstanceKey()).rev,
 		Heard: lastHeard(v, i.Lease, expiry.UTC()), Until: expiry.UTC().Add(s.hosts.suspectTime),
-		HostAddr: h.Addr, History: v.History.String(),
+		HostAddr: h.Addr, History: v.History.String(), Relayed: i.Lease != h.Lease,
 	}
 	if i.Override != nil {
 		r.Weight = i.Override.Weight
@@ -143,11 +158,15 @@ func (k *keeper) mayKeep(r *kept.Record) bool {
 	switch {
 	case k.hosts.suspectTime <= 0, !k.now.Before(r.Until), r.History != k.view.History.String():
 		return false
-	case h == nil, !h.Left.IsZero(), h.Draining: // the host was forgotten, or has left
+	case h == nil, h.Draining: // the host was forgotten, or is leaving
+		return false
+	case !h.Left.IsZero() && !r.Relayed: // an agent without services of its own leaves whenever it stops
 		return false
 	case h.ExpireWithLease: // an unrelated program may accept connections at the address
 		return false
-	case h.Lease != r.Lease && k.now.Sub(h.read) >= returnTime:
+	case r.Relayed && k.couldReconnect(h, r):
+		return false
+	case !r.Relayed && h.Lease != r.Lease && k.now.Sub(h.read) >= returnTime:
 		return false
 	case k.isRevoked(r), k.isDrained(in), k.addresses.isTaken(in, r.Heard):
 		return false

@@ -19,9 +19,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// handleSilence marks overdue hosts, keeps their last instances and removes replaced ones. late must be
-// older than v. What fails is due again in a later round.
-func (s *Sweeper) handleSilence(ctx context.Context, v *machine.View, late renewals, now time.Time) error {
+// handleSilence marks overdue hosts, keeps their last instances and removes replaced ones. late and
+// expiring must be older than v. What fails is due again in a later round.
+func (s *Sweeper) handleSilence(ctx context.Context, v *machine.View, late, expiring renewals, now time.Time) error {
 	state := s.state
 	var markErr error
 	if !now.Before(state.markRetryAt) {
@@ -33,6 +33,7 @@ func (s *Sweeper) handleSilence(ctx context.Context, v *machine.View, late renew
 	maps.DeleteFunc(state.withdrawn, func(ref registry.Ref, _ int64) bool {
 		return changeOf(v, kept.Key(ref)).rev == 0
 	})
+	stranded := s.findStranded(ctx, v, late, expiring, now)
 	keeps := countKept(v) > 0 || late.anyExpiring()
 	yields := v.Suspects > 0 && !now.Before(state.yieldAt)
 	if !keeps {
@@ -52,7 +53,7 @@ func (s *Sweeper) handleSilence(ctx context.Context, v *machine.View, late renew
 	e := &evidence{view: v, registry: reg, late: late, writeAt: s.journal.Lookup, now: now}
 	owners := newAddressOwners(e, state.hosts.records)
 	if keeps {
-		s.write(ctx, v, state.planKept(e, owners), now)
+		s.write(ctx, v, state.planKept(e, owners, stranded), now)
 	}
 	if yields {
 		state.yieldAt = now.Add(time.Duration(v.Suspects) * time.Millisecond) // the search visits each lease

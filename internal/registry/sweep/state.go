@@ -36,6 +36,8 @@ type state struct {
 	spareKept, spareExpired spareTimes
 	// withdrawn holds the revision at which a kept instance was removed, unless it merely expired.
 	withdrawn map[registry.Ref]int64
+	// programLeases holds the leases to which instances were attached; see expiringProgramLeases.
+	programLeases map[int64]bool
 	// overridden holds the nodes of the newly written instances that have an override.
 	overridden map[registry.Ref]string
 	// Overdue hosts are not marked before markRetryAt, and replaced instances not sought before yieldAt.
@@ -72,6 +74,10 @@ func newState(v *machine.View, from int64, limits limits, suspectTime time.Durat
 func (s *state) load(v *machine.View, now time.Time) {
 	s.changed, s.instancesRev = true, v.KV.Rev()
 	s.hosts.records, s.hosts.orphans, s.services.records = map[string]*sweptHost{}, map[string]time.Time{}, map[string]*sweptService{}
+	s.programLeases = map[int64]bool{}
+	for r := range recordsBelow(v, instancePrefix) {
+		s.programLeases[r.Lease()] = true
+	}
 	for _, prefix := range sweptPrefixes {
 		for r := range recordsBelow(v, prefix) {
 			s.reload(v, string(r.Key()), now)
@@ -192,6 +198,7 @@ func (s *state) followInstance(v *machine.View, e mvcc.Event, writeAt writeLooku
 	}
 	switch {
 	case !e.Delete:
+		s.programLeases[record.Lease()] = true
 		s.noteOverridden(v, ref, record.Value())
 		s.hosts.noteIfHealthy(v, ref, record, writeAt)
 	case write.How != journal.Expire:

@@ -123,9 +123,14 @@ func (s *Sweeper) Round(ctx context.Context, now time.Time) {
 	if err != nil {
 		return
 	}
+	expiring, err := s.expiringProgramLeases(ctx)
+	if err != nil {
+		return
+	}
 	v := s.node.View()
 	s.state.follow(v, s.journal.Lookup, now)
-	if err := errors.Join(s.handleSilence(ctx, v, late, now), s.endInheritedInstanceDrains(ctx, v)); err != nil {
+	err = errors.Join(s.handleSilence(ctx, v, late, expiring, now), s.endInheritedInstanceDrains(ctx, v))
+	if err != nil {
 		s.log.Warn("cannot update the traffic of silent or replaced hosts; retrying", "error", err)
 	}
 	s.evictRevoked(ctx, v, now)

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/sidecars"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -48,6 +49,7 @@ func startHostDrain(ctx context.Context, a *agent) *hostDrain {
 	d := &hostDrain{agent: a, wake: make(chan struct{}, 1), turn: make(chan struct{}, 1)}
 	d.node = a.registrar.Config().Node.Name
 	d.override = registry.AgentDrain{Client: a.client, Node: d.node}
+	a.control.Handle("POST /sidecars", procedure(d.findSidecars))
 	a.serving = append(a.serving, func() { a.spawn(ctx, d.run) })
 	return d
 }
@@ -256,4 +258,23 @@ func (d *hostDrain) isAlone(ctx context.Context) bool {
 	return err == nil && !slices.ContainsFunc(records, func(rec registry.Record) bool {
 		return rec.Instance.State != registry.StateDraining
 	})
+}
+
+// A sidecarReport names the sidecars that get traffic at the host's address under their own node
+// names.
+type sidecarReport struct {
+	Serving []string `json:"serving"`
+	Denied  bool     `json:"denied"` // the agent may not read the whole registry
+}
+
+// findSidecars is the procedure with which `muster agent maintenance on` checks its result.
+func (d *hostDrain) findSidecars(ctx context.Context, _ struct{}) (report sidecarReport, err error) {
+	records, _, err := registry.New(registry.Config{Store: d.agent.client}).List(ctx, "", "")
+	if err == nil {
+		_, report.Serving, err = sidecars.At(ctx, d.agent.client, records, d.node)
+	}
+	if errors.Is(err, sdk.ErrPermissionDenied) {
+		return sidecarReport{Denied: true}, nil
+	}
+	return report, err
 }

@@ -3,6 +3,7 @@ package agent
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 	"time"
@@ -153,7 +154,10 @@ func maintenanceCommand() *cobra.Command {
 		Use:   "maintenance [on|off]",
 		Short: "Stop traffic to this host's services, even across restarts and reboots",
 		Long: `Stores in the cluster that this node is in maintenance, until --for has passed or 'maintenance off' ends it. Without an
-argument it shows the current state. 'muster ctl node drain --maintenance' and 'node resume' do the same from any host.`,
+argument it shows the current state. 'muster ctl node drain --maintenance' and 'node resume' do the same from any host.
+
+After 'maintenance on' has stored the maintenance, it fails if a sidecar with its own identity still gets traffic
+at this host's address. Another agent at that address counts as another host.`,
 		Example:   "  muster agent maintenance on --for 2h --reason \"new kernel\"\n  muster agent maintenance off",
 		ValidArgs: []string{"on", "off"},
 		Args:      cobra.MatchAll(cobra.MaximumNArgs(1), cobra.OnlyValidArgs),
@@ -162,7 +166,10 @@ argument it shows the current state. 'muster ctl node drain --maintenance' and '
 				return errors.New("nothing was changed: specify 'maintenance on' or 'maintenance off'")
 			}
 			q.Action, q.By = strings.Join(args, ""), cmp.Or(q.By, terminal.Author())
-			return r.print(cmd, "maintenance", q)
+			if err := r.print(cmd, "maintenance", q); err != nil || q.Action != "on" {
+				return err
+			}
+			return checkSidecarsDrained(cmd, &r, q.For)
 		},
 	}
 	r.addFlags(cmd, controlTimeout)
@@ -170,4 +177,30 @@ argument it shows the current state. 'muster ctl node drain --maintenance' and '
 	cmd.Flags().StringVar(&q.Reason, "reason", "", "reason to show to other operators")
 	cmd.Flags().StringVar(&q.By, "by", "", "author of the change (default: USER@HOST)")
 	return cmd
+}
+
+// checkSidecarsDrained returns an error if a sidecar gets traffic although the host is in maintenance.
+// It only warns if the agent is not allowed to look, or has not been restarted since an upgrade.
+func checkSidecarsDrained(cmd *cobra.Command, r *controlClient, duration time.Duration) error {
+	const unchecked = "Warning: could not check for sidecars at this host's address: %v\n"
+	var report sidecarReport
+	switch err := r.call(cmd.Context(), "sidecars", nil, &report); {
+	case err != nil && strings.Contains(err.Error(), "lacks this command"):
+		termescape.Fprintf(cmd.ErrOrStderr(), unchecked, err)
+	case err != nil:
+		return fmt.Errorf("the host is in maintenance, but the search for its sidecars failed: %w", err)
+	case report.Denied:
+		termescape.Fprintf(cmd.ErrOrStderr(), unchecked, "the agent may not read the whole registry")
+	}
+	if len(report.Serving) == 0 {
+		return nil
+	}
+
+	termescape.Fprintf(cmd.ErrOrStderr(), "A sidecar with its own identity needs its own drain. As an operator, run\n")
+	for _, node := range report.Serving {
+		termescape.Fprintf(cmd.ErrOrStderr(), "  muster ctl node drain %s --maintenance --for %v\n",
+			termescape.ShellWord(node), duration)
+	}
+	return fmt.Errorf("the host is in maintenance, but its address still gets traffic for %s",
+		strings.Join(report.Serving, ", "))
 }

@@ -3,7 +3,6 @@ package ctl
 import (
 	"context"
 	"errors"
-	"net"
 	"slices"
 
 	"github.com/musterhq/muster/internal/keyspace"
@@ -55,27 +54,6 @@ func (v *invocation) warnOfDrainedNode(records []registry.Record, node string) {
 	for _, name := range names {
 		v.warnIfNoneHealthy(name, byService[name], isDrained)
 	}
-}
-
-// neighborsOf returns the other nodes that have instances at a host's address. They are not drained
-// with the host, because hosts behind one NAT address look the same, and because a resume could not
-// find a sidecar that has yet to restart.
-func neighborsOf(ctx context.Context, c *sdk.Client, records []registry.Record, node string) (nodes []string) {
-	res, _ := c.Get(ctx, hostrecord.HostKey(node)) // the change has succeeded, so an error only omits a warning
-	kv, _ := res.First()
-	host, err := hostrecord.Decode[hostrecord.Host](kv.Value)
-	if err != nil || host.Addr == "" || net.ParseIP(host.Addr).IsLoopback() {
-		return nil
-	}
-
-	isAtHost := func(e registry.Endpoint) bool { return e.Addr == host.Addr }
-	seen := map[string]bool{node: true, "": true}
-	for _, rec := range records {
-		if other := rec.Instance.Node; !seen[other] && slices.ContainsFunc(rec.Instance.Endpoints, isAtHost) {
-			seen[other], nodes = true, append(nodes, other)
-		}
-	}
-	return nodes
 }
 
 // isDrainedBy reports whether the drain of a node that ends last is known to be the author's.

@@ -149,6 +149,28 @@ func TestHostDrainNamesTheOtherNodesAtItsAddress(t *testing.T) {
 	}
 }
 
+func TestWaitingHostDrainFailsWhileASidecarGetsTraffic(t *testing.T) {
+	slot.Parallel(t)
+	f := newRegistryFixture(t)
+	for _, agent := range []string{"h1", "h2"} { // behind one NAT
+		address := hostrecord.Encode(hostrecord.Address{Addr: "10.0.0.1"})
+		must.Have(f.client.Put(t.Context(), hostrecord.AddressKey(agent), address))(t)
+	}
+	for _, node := range []string{"h1-web", "h2", "h2-web"} {
+		endpoints := []registry.Endpoint{{Addr: "10.0.0.1", Port: 80}}
+		in := registry.Instance{NS: "default", Svc: "web", ID: node, Node: node, Endpoints: endpoints}
+		must.Have(f.client.Put(t.Context(), in.Ref().InstanceKey(), in.Encode()))(t)
+	}
+
+	stdout, stderr := f.run("node drain h1 --wait -w json", exitError)
+	if !strings.Contains(stdout, `"changes"`) || !strings.Contains(stderr, "still gets traffic for h1-web\n") ||
+		!strings.Contains(stderr, "node drain h1-web --wait") || strings.Contains(stderr, "h2") {
+		t.Errorf("got %s%s", stdout, stderr)
+	}
+	f.run("node drain h1-web", 0)
+	f.run("node drain h1 --wait", 0)
+}
+
 func TestDrainWarnsOnlyOfServicesThatTheUserMayRead(t *testing.T) {
 	slot.Parallel(t)
 	f := newRegistryFixture(t)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -123,42 +122,13 @@ read-only console login.`,
 					return err
 				}
 			}
-			return v.revokeIdentity(ctx, id)
+			token, err := v.revokeIdentity(ctx, id)
+			v.warnOfUsableToken(token)
+			return err
 		}),
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "revoke even your own identity, or the last one with the root role")
 	return cmd
-}
-
-func nodeRevokeCommand(g *globals) *cobra.Command {
-	return &cobra.Command{
-		Use:   "revoke NODE",
-		Short: "End the access of an enrolled host",
-		Long: `End the access of an enrolled host. Its agent's requests are rejected and its streams end. Its
-instances are removed within a minute, whatever the TTL of their lease, unless another client renews
-it; 'node drain' stops their traffic at once. The host can enroll again only with a new token made
-for its name. The command requires the root role.
-
-A member that is cut off from the majority learns of the revocation only when it catches up. Until
-then, it still serves the identity: serializable reads, snapshots, certificate renewal and a
-read-only console login.`,
-		Example: `  muster ctl node revoke h12`,
-		RunE: g.runPrinting(identitiesResult{}, func(ctx context.Context, v *invocation, args []string) error {
-			if len(args) != 1 || args[0] == "" {
-				return badArgs("node revoke needs one argument, the node's name")
-			}
-			id, err := v.findIdentity(ctx, enroll.User(enroll.Agent, strings.ToLower(args[0])))
-			if err != nil {
-				return err
-			} else if id == nil {
-				return &failure{
-					code: exitError, text: fmt.Sprintf("the host %q is not enrolled, so it has no identity to revoke", args[0]),
-					hint: "'identity list --kind agent' shows the enrolled hosts; for another host, use 'muster pki revoke' on its certificate or change its user's password",
-				}
-			}
-			return v.revokeIdentity(ctx, id)
-		}),
-	}
 }
 
 // isLastAdministrator reports whether no identity other than id has the root role.
@@ -192,8 +162,9 @@ func (v *invocation) guardAdministrator(ctx context.Context, id *enroll.Identity
 	return nil
 }
 
-// revokeIdentity revokes id, and says what remains to be done.
-func (v *invocation) revokeIdentity(ctx context.Context, id *enroll.Identity) error {
+// revokeIdentity revokes id, and says what remains to be done. It returns the token with which id
+// enrolled, if that has uses left.
+func (v *invocation) revokeIdentity(ctx context.Context, id *enroll.Identity) (*enroll.Grant, error) {
 	var remaining string
 	if id.IsAdmin() || id.Demoted != 0 {
 		remaining = v.rootAccessAfterAdmin(ctx, id.User())
@@ -208,7 +179,7 @@ func (v *invocation) revokeIdentity(ctx context.Context, id *enroll.Identity) er
 	}
 	resp, err := callEnrollment(ctx, v, enrolladmin.IdentityRevoke, id.User())
 	if err != nil {
-		return err
+		return nil, err
 	}
 	err = v.print(identitiesResult{Identities: []identityRow{newIdentityRow(&resp.Identity)}, revoked: true})
 	if id.Kind == enroll.Agent {
@@ -218,13 +189,17 @@ func (v *invocation) revokeIdentity(ctx context.Context, id *enroll.Identity) er
 		v.reportMemberTokens(ofMember)
 		v.notef(adviceRemovedMember)
 	}
-	if t := resp.Token; t != nil {
-		v.notef("Warning: the token that it enrolled with has %d of its %d uses left, so the machine could enroll under another name. To prevent that, run\n  muster ctl token revoke %s\n",
-			t.Uses-t.Used, t.Uses, t.ID)
-	}
 	if id.Kind == enroll.Client {
 		v.reportTokensBy(ctx, id.User(), tokens)
 		v.advise(remaining)
 	}
-	return err
+	return resp.Token, err
+}
+
+// warnOfUsableToken warns that the token of a revoked identity has uses left, unless t is nil.
+func (v *invocation) warnOfUsableToken(t *enroll.Grant) {
+	if t != nil {
+		v.notef("Warning: the token that it enrolled with has %d of its %d uses left, so the machine could enroll "+
+			"under another name. To prevent that, run\n  muster ctl token revoke %s\n", t.Uses-t.Used, t.Uses, t.ID)
+	}
 }

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/consulnode"
+	"github.com/musterhq/muster/internal/registry/sidecars"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -61,7 +63,8 @@ func nodeChange(
 		if name == "drain" {
 			v.warnOfDrainedNode(records, node)
 		}
-		for _, other := range neighborsOf(changeCtx, client, records, node) {
+		others, serving, unchecked := sidecars.At(changeCtx, client, records, node)
+		for _, other := range others {
 			if name == "resume" && !isDrainedBy(changeCtx, client, other, d.override(registry.Override{}).By) {
 				continue // the printed command would end someone else's drain
 			}
@@ -88,10 +91,31 @@ func nodeChange(
 			c.summary, c.rev = c.summary+" (nothing runs there now)", 0
 		}
 		err = wait.await(ctx, v, client, services, c.rev)
+		if err == nil && name == "drain" && wait.Duration != 0 {
+			err = v.checkSidecarsDrained(node, serving, unchecked)
+		}
 		return errors.Join(err, v.print(changesResult{Changes: []changeLine{{args[0], c.summary}}}))
 	})
 	wait.addFlag(cmd.Flags())
 	return cmd
+}
+
+// checkSidecarsDrained returns an error if sidecars still get traffic on a drained host, or if the
+// search for them failed with err. A user who may not read the hosts' addresses gets only a warning.
+func (v *invocation) checkSidecarsDrained(node string, serving []string, err error) error {
+	switch {
+	case errors.Is(err, sdk.ErrPermissionDenied):
+		v.notef("Warning: could not check for sidecars at the host's address: %s\n", message(err))
+	case err != nil:
+		return wrapFailure(exitError, "the host is drained, but the search for its sidecars failed: %s", err)
+	case len(serving) > 0:
+		return &failure{
+			code: exitError,
+			text: node + " is drained, but its address still gets traffic for " + strings.Join(serving, ", "),
+			hint: "a sidecar with its own identity needs its own drain, as shown above",
+		}
+	}
+	return nil
 }
 
 func nodeDrainCommand(g *globals) *cobra.Command {
@@ -103,9 +127,11 @@ func nodeDrainCommand(g *globals) *cobra.Command {
 		Long: `Stop sending traffic to all instances on a host, including those that register later, until --for
 elapses or 'node resume' is run. Overrides on individual instances are not affected. The command
 warns on standard error of each service that it leaves without a healthy instance, and of each
-other node name that serves at the host's address, such as that of a sidecar with its own identity.
-It replaces your own earlier drain. The drains of other authors hold, and the command prints the one
-that ends last.
+sidecar that has its own identity and serves at the host's address. It replaces your own earlier
+drain. The drains of other authors hold, and the command prints the one that ends last.
+
+With --wait, the command drains the host and then fails if such a sidecar still gets traffic.
+Another agent at the same address counts as another host.
 
 A host can be drained before it registers. With --wait, the command then stores the drain but fails,
 because the name may be mistyped.`,

@@ -54,7 +54,7 @@ func TestAnEphemeralNameIsFreeOnlyWhileItsHostIsGone(t *testing.T) {
 	leave(t, successor)
 	harness.AwaitAddresses(t, c.Members[0].DNS, harness.WebName, "10.0.0.1")
 
-	c.Run(t, "node revoke h1")
+	c.Run(t, "node revoke h1 --keep-token")
 	harness.NewEnrolledHost(t, "node-name: h1\n").Refuses(t, "was revoked", "--enroll-file", token)
 
 	// The revoked host does not return while its replacement reboots.

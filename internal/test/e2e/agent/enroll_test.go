@@ -103,7 +103,7 @@ func TestARevokedAgentServesItsCopyUntilItGetsANewToken(t *testing.T) {
 	harness.AwaitAddresses(t, h.DNS, "db.svc.muster.internal", "10.0.0.2")
 
 	for i, resume := range []func(){func() { h.Control(t, "reload") }, func() { h.Stop(t); h.Run(t, nil) }} {
-		c.Ctl(t, "node", "revoke", "web-1")
+		c.Ctl(t, "node", "revoke", "web-1", "--keep-token")
 		revoked := time.Now()
 		harness.Eventually(t, "the member has closed the agent's connection", func() bool {
 			return strings.Count(c.Members[0].Log(), `"first-user":"agent:web-1"`) > i

@@ -91,7 +91,8 @@ func TestTokensAndIdentitiesFromCreationToRevocation(t *testing.T) {
 		t.Errorf("node show lacks the identity:\n%s", out)
 	}
 	c.TryCtl(t, "node", "revoke", "h").Says(t, 1, "is not enrolled")
-	c.TryCtl(t, "node", "revoke", "H1").Says(t, 0, "removed within a minute", "muster ctl token revoke "+tokens[0].ID)
+	c.TryCtl(t, "node", "revoke", "H1").
+		Says(t, 1, "removed within a minute", "muster ctl token revoke "+tokens[0].ID)
 	c.TryCtl(t, "token", "revoke", made.Stdout).Says(t, 0, "identity list --token "+tokens[0].ID)
 	c.TryCtl(t, "token", "revoke", "0123456789ab").Says(t, 1, "Error: the cluster has no token with this ID")
 	if left, all := list(), list("--all"); len(left) != 0 || len(all) != 1 || all[0].State != "revoked" {

@@ -96,7 +96,7 @@ func TestSmallServiceSurvivesItsAgentsWhileItAcceptsConnections(t *testing.T) {
 	awaitEverywhere(addresses...)
 	awaitCtl(t, c, "explain service web", "h1-web is in")
 
-	c.Run(t, "node revoke h1")
+	c.Run(t, "node revoke h1 --keep-token")
 	awaitEverywhere(addresses[1])
 	_ = applications[1].Close()
 	awaitEverywhere()

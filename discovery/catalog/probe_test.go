@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/kept"
 )
 
 // A probeRig is a catalog on a fake clock, whose instances are described as for fleet. Those with the
@@ -75,6 +76,18 @@ func TestWatcherSeesNoIntermediateAnswers(t *testing.T) {
 				r.Errorf("%s: got %s, want %s", name, got, c.want)
 			}
 		})
+	}
+}
+
+func TestServersProbeAKeptProgramOnlyAtItsHostsAddress(t *testing.T) {
+	for addr, want := range map[string]bool{"10.0.0.1": true, "10.0.0.2": false} {
+		endpoints := []registry.Endpoint{{Addr: addr, Port: 80}}
+		r := &kept.Record{Instance: registry.Instance{Node: "h1", Owner: "sdk", Endpoints: endpoints}}
+		r.HostAddr = "10.0.0.1"
+		service := probedService{kept: []*kept.Record{r}}
+		if got := service.mayProbe(&Snapshot{}, ProbeHosts, viewOfKept(r)); got != want {
+			t.Errorf("%s: got %t, want %t", addr, got, want)
+		}
 	}
 }
 

@@ -153,8 +153,8 @@ func TestWaitingHostDrainFailsWhileASidecarGetsTraffic(t *testing.T) {
 	slot.Parallel(t)
 	f := newRegistryFixture(t)
 	for _, agent := range []string{"h1", "h2"} { // behind one NAT
-		address := hostrecord.Encode(hostrecord.Address{Addr: "10.0.0.1"})
-		must.Have(f.client.Put(t.Context(), hostrecord.AddressKey(agent), address))(t)
+		record := hostrecord.Encode(hostrecord.Host{Addr: "10.0.0.1"})
+		must.Have(f.client.Put(t.Context(), hostrecord.HostKey(agent), record))(t)
 	}
 	for _, node := range []string{"h1-web", "h2", "h2-web"} {
 		endpoints := []registry.Endpoint{{Addr: "10.0.0.1", Port: 80}}

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/musterhq/muster/internal/test/e2e/harness"
@@ -26,7 +27,8 @@ func TestHostCommandsFailWhileASidecarWithItsOwnIdentityRemains(t *testing.T) {
 	stopped := startSidecar("h1-old", "10.0.0.9")
 	const pay = "pay.svc.muster.internal"
 	harness.AwaitAddresses(t, c.Members[0].DNS, pay, "10.0.0.7", "10.0.0.8", "10.0.0.9")
-	stopped.Stop(t)
+	stopped.Signal(t, syscall.SIGTERM)
+	stopped.Wait(t, harness.WaitTimeout)
 	c.AwaitOutput(t, func(out string) bool { return strings.Count(out, "/node/") == 2 },
 		"get", "/muster/v1/node/", "--prefix", "--keys-only")
 	h.Await(t, harness.WaitTimeout, "agent is ready")

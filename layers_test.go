@@ -34,8 +34,11 @@ var trees = []rule{
 	{"keyspace", "registry/consuldef identity", "the keys under /muster/ and their rules know no client and no server"},
 	{"protocol", "identity keyspace/. limit", "what clients and members send each other knows neither side"},
 	{"core", "identity keyspace/. limit protocol process/config", "the core knows no client library, no program and no record's format"},
-	{"sdk", "identity keyspace process protocol client/cachefile testutil/cluster", "the SDK must not link the server"},
-	{"client/localnode", "registry/.", "a node's name must be one that the registry accepts"},
+	{"client/localnode", "process", "the SDK uses it to find the host's agent"},
+	{
+		"sdk", "identity keyspace process protocol client/cachefile client/localnode testutil/cluster",
+		"the SDK must not link the server",
+	},
 	{
 		"client", "sdk identity keyspace/. keyspace/configrecord limit process protocol",
 		"helpers for clients are built on the SDK alone",
@@ -44,7 +47,7 @@ var trees = []rule{
 	{"diagnosis", libraries, "the rules of diagnosis read the state of the core and the registry"},
 	{"registry/hub registry/sweep", libraries + " diagnosis", "these run in a member"},
 	{
-		"registry/.", "sdk client/paging keyspace protocol registry/consuldef",
+		"registry/.", "sdk client/localnode client/paging keyspace protocol registry/consuldef",
 		"the registry's records need only the SDK",
 	},
 	{

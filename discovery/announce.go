@@ -1,11 +1,13 @@
 package discovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -14,6 +16,8 @@ import (
 	"github.com/musterhq/muster/internal/base/clip"
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/client/announced"
+	"github.com/musterhq/muster/internal/client/localnode"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/presence"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
@@ -80,8 +84,9 @@ type Announcement struct {
 // the lease, even one adopted with sdk.WithSessionLease. To share a leader's lease, use
 // [AnnounceLeader].
 //
-// An endpoint without an address gets the local address used to reach the cluster, which is
-// 127.0.0.1 only if all members are on loopback. If that address changes, the endpoint follows it
+// An endpoint without an address gets that of the agent whose socket c uses, unless this process
+// has another network. Otherwise it gets the local address used to reach the cluster, which is
+// 127.0.0.1 only if all members are on loopback. If the address changes, the endpoint follows it
 // within about 30 s. An empty ID defaults to the host name and the first port. A host name of more
 // than 57 characters is cut, and gets a hash of the whole name.
 //
@@ -99,11 +104,14 @@ func Announce(ctx context.Context, c *sdk.Client, in Instance, opts ...sdk.Sessi
 }
 
 // start completes the instance, registers it for the first time and keeps it registered.
-func (a *Announcement) start(ctx context.Context, in registry.Instance) error {
+func (a *Announcement) start(ctx context.Context, in registry.Instance) (err error) {
+	service := hostrecord.ServiceName(cmp.Or(in.NS, registry.DefaultNamespace), in.Svc)
+	defer func() { err = localnode.NameServices(err, strings.ToLower(service)) }()
+
 	in.Owner, in.Epoch, in.StartUnixMS = announcer, uint64(time.Now().UnixMicro()), time.Now().UnixMilli()
 	fillID(&in)
 	a.addr = newHostAddr(a.client, in.Endpoints)
-	err := retryTransient(ctx, func(ctx context.Context) error { return a.fillAddrs(ctx, &in) })
+	err = retryTransient(ctx, func(ctx context.Context) error { return a.fillAddrs(ctx, &in) })
 	if err != nil {
 		return fmt.Errorf("announce %s: %w", in.Svc, err)
 	}

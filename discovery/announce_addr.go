@@ -1,6 +1,7 @@
 package discovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/client/localnode"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
@@ -18,7 +20,7 @@ import (
 // is found and refreshed by the same rules as the sidecar's, and is not safe for concurrent use.
 type hostAddr struct {
 	endpoints []int // the indexes of those endpoints
-	current   netip.Addr
+	current   string
 	reach     registry.Reach
 	members   *pulse.MemberCache[[]sdk.Member]
 }
@@ -34,40 +36,50 @@ func newHostAddr(c *sdk.Client, endpoints []registry.Endpoint) hostAddr {
 }
 
 // find looks the address up.
-func (h *hostAddr) find(ctx context.Context, c *sdk.Client) (netip.Addr, error) {
-	var listErr error
+func (h *hostAddr) find(ctx context.Context, c *sdk.Client) (string, error) {
+	var callErr error
 	h.reach.Outbound = func(host string) (netip.Addr, error) { return registry.RouteSource(ctx, host) }
-	h.reach.Members = func() ([]string, error) {
-		ctx := ctx
-		if h.current.IsValid() { // the previous list will do
-			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeout(ctx, registryTimeout)
-			defer cancel()
+	limit := func() (context.Context, context.CancelFunc) {
+		if h.current != "" { // the previous answer will do
+			return context.WithTimeout(ctx, registryTimeout)
 		}
+		return context.WithCancel(ctx)
+	}
+	h.reach.Agent = func() (localnode.Agent, error) {
+		ctx, cancel := limit()
+		defer cancel()
+		agent, err := registry.SocketAgent(ctx, c)
+		callErr = cmp.Or(callErr, err)
+		return agent, err
+	}
+	h.reach.Members = func() ([]string, error) {
+		ctx, cancel := limit()
+		defer cancel()
 		members, err := h.members.Get(pulse.Of(c.Conn()), func() ([]sdk.Member, error) { return c.MemberList(ctx) })
 		if err != nil {
-			listErr = err
+			callErr = err
 			return nil, err
 		}
 		return registry.Whereabouts(members)
 	}
 
-	ip, err := h.reach.Addr()
+	addr, err := h.reach.Host()
 	switch {
 	case err == nil:
-		return ip, nil
-	case errors.Is(listErr, sdk.ErrUnavailable), errors.Is(listErr, sdk.ErrUnauthenticated):
-		return ip, listErr // the registration would fail with any address
+		return addr, nil
+	case errors.Is(callErr, sdk.ErrUnavailable), errors.Is(callErr, sdk.ErrUnauthenticated),
+		localnode.RefusalOf(callErr) != nil:
+		return addr, callErr // the registration would fail with any address
 	}
-	return ip, fmt.Errorf("endpoints: no address found: %w; set the address explicitly", err)
+	return addr, fmt.Errorf("endpoints: no address found: %w; set the address explicitly", err)
 }
 
-// assign makes ip the address of the instance's endpoints that follow the host's.
-func (h *hostAddr) assign(ip netip.Addr, in *registry.Instance) {
-	h.current = ip
+// assign makes addr the address of the instance's endpoints that follow the host's.
+func (h *hostAddr) assign(addr string, in *registry.Instance) {
+	h.current = addr
 	in.Endpoints = slices.Clone(in.Endpoints) // a write in progress may be reading them
 	for _, i := range h.endpoints {
-		in.Endpoints[i].Addr = ip.String()
+		in.Endpoints[i].Addr = addr
 	}
 }
 
@@ -76,9 +88,9 @@ func (a *Announcement) fillAddrs(ctx context.Context, in *registry.Instance) err
 	if len(a.addr.endpoints) == 0 {
 		return nil
 	}
-	ip, err := a.addr.find(ctx, a.client)
+	addr, err := a.addr.find(ctx, a.client)
 	if err == nil {
-		a.addr.assign(ip, in)
+		a.addr.assign(addr, in)
 	}
 	return err
 }
@@ -89,17 +101,17 @@ func (a *Announcement) updateAddr(ctx context.Context) bool {
 	if len(a.addr.endpoints) == 0 {
 		return false
 	}
-	ip, err := a.addr.find(ctx, a.client)
+	addr, err := a.addr.find(ctx, a.client)
 	// A lookup that ctx has interrupted may have skipped the preferred route.
-	if err != nil || ctx.Err() != nil || ip == a.addr.current {
+	if err != nil || ctx.Err() != nil || addr == a.addr.current {
 		return false
 	}
 	slog.InfoContext(ctx, "discovery: this host's address has changed",
-		"instance", a.ref.String(), "from", a.addr.current, "to", ip)
+		"instance", a.ref.String(), "from", a.addr.current, "to", addr)
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.addr.assign(ip, &a.mu.reg.Instance)
+	a.addr.assign(addr, &a.mu.reg.Instance)
 	a.mu.changed++
 	return true
 }

@@ -34,11 +34,11 @@ func fillNode(ctx context.Context, c *sdk.Client, in *registry.Instance) error {
 		agent, err := persist(ctx, c, func(ctx context.Context) (localnode.Agent, error) {
 			return localnode.Ask(ctx, c.Conn())
 		})
-		if isTransientAtStart(err) {
+		if isTransientAtStart(err) || localnode.RefusalOf(err) != nil {
 			return err
 		}
 		// The registration reports any other error that matters. Label also makes a name valid.
-		in.Node = registry.Label(cmp.Or(agent.Node, localnode.Default(host)))
+		in.Node = registry.Label(cmp.Or(agent.Node, registry.DefaultNode(host)))
 		in.NodeAssumed = !agent.LocalRoles
 		return nil
 	})

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/internal/base/hostaddr"
+	"github.com/musterhq/muster/internal/client/localnode"
 	"github.com/musterhq/muster/internal/protocol/relayed"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
@@ -49,8 +50,28 @@ type resolver struct {
 	addrs func(iface string) ([]netip.Prefix, error)
 }
 
-func newResolver(endpoints []string, members func() ([]string, error)) *resolver {
-	return &resolver{reach: registry.Reach{Endpoints: endpoints, Members: members}, addrs: systemAddrs}
+// newResolver returns a resolver that makes its requests to the store through call.
+func (r *Registrar) newResolver(
+	ctx context.Context, endpoints []string, call func(context.Context, func(context.Context) error) error,
+) *resolver {
+	reach := registry.Reach{Endpoints: endpoints}
+	reach.Members = func() (urls []string, err error) {
+		err = call(ctx, func(ctx context.Context) (err error) {
+			urls, err = r.store.Members(ctx)
+			return err
+		})
+		return urls, err
+	}
+	reach.Agent = func() (agent localnode.Agent, err error) {
+		if r.via != nil && registry.OnSocket(r.via) {
+			err = call(ctx, func(ctx context.Context) (err error) {
+				agent, err = registry.SocketAgent(ctx, r.via)
+				return err
+			})
+		}
+		return agent, err
+	}
+	return &resolver{reach: reach, addrs: systemAddrs}
 }
 
 // ErrNoAddress means that this host has no matching address. The condition may be temporary.
@@ -76,16 +97,16 @@ func (r *resolver) resolve(spec string) (string, error) {
 		}
 		return r.pick(spec, "", p.Contains)
 	default:
-		ip, err := r.reach.Addr()
+		addr, err := r.reach.Host()
 		switch {
-		case errors.Is(err, sdk.ErrUnavailable), relayed.Admission(err) != "":
+		case errors.Is(err, sdk.ErrUnavailable), relayed.Admission(err) != "", localnode.RefusalOf(err) != nil:
 			return "", accessError{err}
 		case errors.Is(err, sdk.ErrUnauthenticated):
 			return "", accessError{fmt.Errorf("%w: this host needs an enrollment token or valid credentials", err)}
 		case err != nil:
 			return "", fmt.Errorf("%w: %w: set the address with node.addr or --addr", ErrNoAddress, err)
 		}
-		return ip.String(), nil
+		return addr, nil
 	}
 }
 
@@ -144,6 +165,6 @@ func (r *Registrar) NodeAddr(ctx context.Context) (string, error) {
 		return cfg.Node.Addr, nil
 	}
 	// r.resolver keeps state that belongs to the reconciler's goroutine.
-	own := newResolver(cfg.Store.Endpoints, func() ([]string, error) { return r.store.Members(ctx) })
-	return own.resolve(cfg.Node.Addr)
+	direct := func(ctx context.Context, request func(context.Context) error) error { return request(ctx) }
+	return r.newResolver(ctx, cfg.Store.Endpoints, direct).resolve(cfg.Node.Addr)
 }

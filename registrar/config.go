@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/client/localnode"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/consuldef"
 	"github.com/musterhq/muster/sdk"
@@ -71,7 +70,8 @@ type NodeConfig struct {
 	// is the first label of the host name. In Kubernetes, the default is the pod's whole name.
 	Name string `yaml:"name"`
 	// Addr is the default address of services: an IP address, a host name, iface:NAME or
-	// cidr:PREFIX. If it is empty, the local address of the route to the store is used.
+	// cidr:PREFIX. If it is empty, the local address of the route to the store is used. On an agent's
+	// socket, that agent's address comes first; see [Options.Via].
 	Addr     string         `yaml:"addr"`
 	Locality LocalityConfig `yaml:"locality"`
 	// TaggedAddrs is the default for each service's TaggedAddrs.
@@ -172,7 +172,7 @@ func (c *Config) Normalize() error {
 		if err != nil {
 			return invalid("node.name: cannot determine the host name (%w): set node.name explicitly", err)
 		}
-		c.Node.Name, c.Node.isDefault = localnode.Default(host), true
+		c.Node.Name, c.Node.isDefault = registry.DefaultNode(host), true
 	}
 	c.Node.Name = strings.ToLower(c.Node.Name)
 	c.Node.Addr = trimBrackets(c.Node.Addr)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/retry"
+	"github.com/musterhq/muster/internal/client/localnode"
 	"github.com/musterhq/muster/internal/registry"
 )
 
@@ -96,6 +97,10 @@ func (rc *reconciler) step(
 	}
 	if err != nil {
 		rc.failures++
+		pause := rc.backoff(rc.failures)
+		if localnode.RefusalOf(err) != nil {
+			err, pause = nameServices(err, desired()), min(pause, grantPoll)
+		}
 		if rc.failures == 1 || err.Error() != errorText(rc.lastErr) {
 			rc.logger.Warn("registration failed; retrying", "error", err, "failures", rc.failures)
 		}
@@ -103,7 +108,7 @@ func (rc *reconciler) step(
 		// Reread everything after reconnecting. If only the renewal has failed, the next one's audit may
 		// make that unnecessary, which spares members that are recovering.
 		rc.synced, rc.resyncAt = rc.synced && rc.lease.isDue(began), began
-		rc.retryAt = now().Add(rc.backoff(rc.failures))
+		rc.retryAt = now().Add(pause)
 		return rc.retryAt, false
 	}
 	if rc.failures > 0 {

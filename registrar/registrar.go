@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/base/ctxutil"
+	"github.com/musterhq/muster/internal/client/localnode"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/removal"
 	"github.com/musterhq/muster/internal/registry"
@@ -61,7 +62,8 @@ type Options struct {
 	// new lease, because the cluster removes what a host's former key registered.
 	Key func() string
 	// Via, if set, is the client of Store. If it connects to an agent on this host, and the node's
-	// name was not specified, the instances get that agent's node. Their IDs stay the same.
+	// name was not specified, the instances get that agent's node. Their IDs stay the same. On the
+	// agent's socket, their default address is that agent's, unless this process has another network.
 	Via *sdk.Client
 	// Rights signals a change of the host's rights, which the registrar then acts on at once.
 	Rights <-chan struct{}
@@ -76,6 +78,7 @@ var ErrRestart = errors.New("cannot be changed by a reload: restart the registra
 // A Registrar keeps this host's instances registered. It is safe for concurrent use.
 type Registrar struct {
 	store   Store
+	via     *sdk.Client // Options.Via; may be nil
 	logger  *slog.Logger
 	runner  *probe.Runner
 	file    *leaseFile
@@ -188,7 +191,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	}
 	r := &Registrar{store: opts.Store, logger: opts.Logger, file: file, wake: make(chan struct{}, 1), ended: make(chan struct{})}
 	r.mayFollow, r.observe, r.started = opts.MayFollow, opts.OnLease, make(chan struct{})
-	r.rights, r.onHeld, r.resumes = opts.Rights, opts.OnHeld, opts.ResumeDrain
+	r.rights, r.onHeld, r.resumes, r.via = opts.Rights, opts.OnHeld, opts.ResumeDrain, opts.Via
 	r.opened, r.mu.cfg, r.mu.provided = time.Now(), cfg, map[registry.CheckKind]probeFunc{}
 	r.defining.sources, r.defining.addrs = map[string]map[registry.Ref]ServiceConfig{}, map[string]string{}
 	r.defining.holds, r.defining.leaving = map[string]map[string]string{}, map[registry.Ref]definition{}
@@ -210,18 +213,12 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		copies: &copyNames{enabled: opts.AppendPorts, claimed: make(chan []registry.Ref, 1)},
 	}
 	if opts.Via != nil && cfg.Node.isDefault {
-		r.reconciler.hostAgent.conn = opts.Via.Conn()
+		r.reconciler.hostAgent.client = opts.Via
 	}
 	r.mu.draining = lease.draining
 	r.reports = openReportFile(file, opts.Logger, r.checksToSave, r.wakeReconciler)
 	r.reconciler.handle(lease.adopt(mem))
-	r.resolver = newResolver(cfg.Store.Endpoints, func() (urls []string, err error) {
-		err = lease.call(actx, func(ctx context.Context) (err error) {
-			urls, err = r.store.Members(ctx)
-			return err
-		})
-		return urls, err
-	})
+	r.resolver = r.newResolver(actx, cfg.Store.Endpoints, lease.call)
 	r.runner, err = probe.Open(ctx, probe.Config{
 		Logger: opts.Logger, Parallel: opts.Parallel, Probe: r.withLocalProbes(opts.Probe), Random: opts.Random,
 		OnChange: r.checkChanged, OnOutput: func(probe.Key) { r.wakeReconciler() },
@@ -266,6 +263,9 @@ func (r *Registrar) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		// Resolve the addresses first, so that the checks run even if the store is unreachable.
 		resolveErr := r.resolveAddrs()
+		if localnode.RefusalOf(resolveErr) != nil {
+			resolveErr = accessError{nameServices(resolveErr, r.definitions())}
+		}
 		r.mu.Lock()
 		draining := r.mu.draining
 		r.mu.Unlock()
@@ -278,6 +278,7 @@ func (r *Registrar) run(ctx context.Context) {
 			lastLogged = text
 			switch {
 			case resolveErr == nil || draining:
+			case localnode.RefusalOf(resolveErr) != nil: // the pass below reports it
 			case errors.As(resolveErr, new(accessError)):
 				r.logger.Warn("services cannot be registered without access to the cluster", "error", resolveErr)
 			default:

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/base/simbug"
+	"github.com/musterhq/muster/internal/client/localnode"
 	"github.com/musterhq/muster/internal/protocol/removal"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
@@ -42,6 +43,8 @@ type rejection struct {
 func isRejection(err error) bool {
 	switch {
 	case errors.Is(err, sdk.ErrUnauthenticated), errors.Is(err, sdk.ErrTooManyRequests), errors.Is(err, sdk.ErrUnknownOutcome):
+		return false
+	case localnode.RefusalOf(err) != nil: // the agent refuses every request
 		return false
 	case errors.Is(err, sdk.ErrPermissionDenied), errors.Is(err, sdk.ErrNoSpace),
 		errors.Is(err, registry.ErrInvalid), errors.Is(err, registry.ErrContention):
@@ -165,7 +168,11 @@ func (rc *reconciler) reject(ref registry.Ref, w desiredRecord, err error, now t
 	r.forbidden = errors.Is(err, sdk.ErrPermissionDenied) && strings.Contains(err.Error(), reasonedDenial)
 	r.failures++
 	r.offered, r.noSpace = w, errors.Is(err, sdk.ErrNoSpace)
-	r.retryAt = now.Add(rc.backoff(r.failures))
+	pause := rc.backoff(r.failures)
+	if r.forbidden && rc.hostAgent.LocalRoles {
+		pause = min(pause, grantPoll)
+	}
+	r.retryAt = now.Add(pause)
 }
 
 // retryRejected ends the backoff of all rejected instances.

@@ -66,6 +66,7 @@ type Config struct {
 	Internal clientinfo.Options
 
 	profile *envProfile // set by ConfigFromEnv
+	guessed *string     // the element of Endpoints, if ConfigFromEnv has used the default
 }
 
 // Validate returns an error that names the first invalid field. The error matches [ErrInvalid] or
@@ -146,12 +147,15 @@ func (c *Client) Close() error {
 	return c.conn.close()
 }
 
-// Endpoints returns the configured endpoints.
+// Endpoints returns the configured endpoints, or the agent's socket if the client has chosen that.
 func (c *Client) Endpoints() []string { return c.conn.Endpoints() }
 
 // SetEndpoints replaces the endpoints. Connections to endpoints that remain stay open, and calls in
 // progress on removed endpoints fail over.
-func (c *Client) SetEndpoints(endpoints ...string) error { return c.conn.setEndpoints(endpoints) }
+func (c *Client) SetEndpoints(endpoints ...string) error {
+	c.conn.finder.stop()
+	return c.conn.setEndpoints(endpoints)
+}
 
 // Conn returns the failover connection for use with generated gRPC stubs. Deadlines, retries,
 // authentication and errors are the same as for the Client's methods.

@@ -22,6 +22,10 @@ func (f *failover) explainDenial(err error, request any) error {
 	if !ok || e.subject != "" {
 		return err
 	}
+	if refusal := f.finder.refusal(); refusal != nil && errors.Is(e, ErrUnauthenticated) {
+		e.Status, e.kinds = refusal.GRPCStatus(), append(e.kinds, ErrPermissionDenied)
+	}
+
 	var parts []string
 	if f.cfg.Username != "" {
 		parts = append(parts, fmt.Sprintf("user %q", f.cfg.Username))

@@ -9,13 +9,14 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/musterhq/muster/internal/client/localnode"
 	"github.com/musterhq/muster/internal/identity/clientenv"
 )
 
 // ConfigFromEnv returns the configuration that `muster ctl` takes from the environment. Each of
 // these variables may also have the prefix ETCDCTL_, which has lower precedence:
 //
-//	MUSTERCTL_ENDPOINTS                 members, separated by commas; default 127.0.0.1:2379
+//	MUSTERCTL_ENDPOINTS                 members, separated by commas; see below for the default
 //	MUSTERCTL_CACERT                    file with the CAs to trust
 //	MUSTERCTL_CERT, MUSTERCTL_KEY       files with the client certificate and its key
 //	MUSTERCTL_INSECURE_TRANSPORT        false: use TLS even without these files
@@ -39,6 +40,12 @@ import (
 // second to find out. With a user or a token, the profile's certificate is not presented. While a
 // client with this Config is open, it renews the certificate and follows CA rotations and changes
 // of membership.
+//
+// Without endpoints, a profile, TLS settings or a login, Endpoints is 127.0.0.1:2379, but the client
+// prefers the socket of this host's agent if the process's Unix user has a grant there. If neither
+// admits the client, a call fails with [ErrPermissionDenied] and names the command that grants
+// access. The client looks again at each call, until one of the two has served it. It then never
+// changes to the other.
 func ConfigFromEnv() (Config, error) {
 	var cfg Config
 	for _, set := range []func(*Config) error{tlsFromEnv, endpointsFromEnv, loginFromEnv, profileFromEnv} {
@@ -84,11 +91,14 @@ func endpointsFromEnv(cfg *Config) (err error) {
 		return fmt.Errorf("%w Unset one of the two", err)
 	}
 	list := lookupEnv("endpoints")
-	if cfg.Endpoints, err = ParseEndpoints(cmp.Or(list.value, "127.0.0.1:2379")); err != nil {
+	if cfg.Endpoints, err = ParseEndpoints(cmp.Or(list.value, localnode.Port)); err != nil {
 		return fmt.Errorf("%s: %w", list.name, err)
 	}
 	if len(cfg.Endpoints) == 0 {
 		return fmt.Errorf("%s=%q contains no endpoint; use the form host:port", list.name, list.value)
+	}
+	if list.value == "" {
+		cfg.guessed = &cfg.Endpoints[0]
 	}
 	return nil
 }

@@ -43,6 +43,7 @@ type failover struct {
 	pulse    pulse.Tracker
 	kept     atomic.Pointer[keptStream]
 	sessions lazyPool
+	finder   *agentFinder // nil unless the client may use its host's agent
 
 	failure      atomic.Pointer[Error]     // the last failure since an answer, or nil; see pace.go
 	failedAt     atomic.Pointer[time.Time] // the time of the first such failure
@@ -77,6 +78,7 @@ func newFailover(root context.Context, cfg Config, log *slog.Logger) (*failover,
 	}
 	f := &failover{cfg: cfg, tlsCreds: secured, log: log, root: root, binding: newBinding(&cfg)}
 	f.auth.account = cmp.Or(cfg.Internal.Account, signin.NewAccount())
+	f.finder = newAgentFinder(root, &cfg, f.setEndpoints)
 	f.mu.changed = make(chan struct{})
 	f.done = make(chan struct{})
 	f.handshakes = make(chan struct{}, 1)
@@ -98,6 +100,7 @@ func (f *failover) signal() {
 }
 
 func (f *failover) close() error {
+	f.finder.stop()
 	f.mu.Lock()
 	if !f.mu.closed {
 		close(f.done)
@@ -310,6 +313,7 @@ func (f *failover) choose(waited time.Duration) (*member, <-chan struct{}, error
 
 func (f *failover) waitReady(ctx context.Context) error {
 	for {
+		_ = f.finder.update(ctx) // the wait below reports the end of ctx
 		f.mu.Lock()
 		changed, members := f.mu.changed, f.mu.members
 		f.mu.Unlock()

@@ -42,6 +42,9 @@ func (f *failover) pickInTurn(ctx context.Context, needsLeader bool) (*member, e
 			return nil, err
 		}
 	}
+	if err := f.finder.update(ctx); err != nil {
+		return nil, err
+	}
 	return f.pick(ctx)
 }
 

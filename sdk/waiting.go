@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/musterhq/muster/internal/client/localnode"
 )
 
 const (
@@ -101,6 +103,9 @@ func (f *failover) whyWaiting() string {
 	hostPort := strings.Replace(strings.TrimPrefix(last.Endpoint, "http://"), "localhost:", "127.0.0.1:", 1)
 	addr, err := netip.ParseAddrPort(hostPort)
 	neverServed := strings.Contains(last.Status.Message(), "refused") && !f.waiting.reached.Load()
+	if f.finder != nil && neverServed && last.Endpoint == localnode.Port {
+		return fmt.Sprintf("%v; no enrolled agent answers at %s either", last, localnode.SystemSocket)
+	}
 	if err == nil && addr.Addr().IsLoopback() && neverServed {
 		return fmt.Sprintf("%v; an agent serves this address only with the setting 'etcd-listen: %v'", last, addr)
 	}

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/httpx"
-	"github.com/musterhq/muster/internal/client/localnode"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/kept"
@@ -108,7 +107,7 @@ func (a *API) fillNode(q *http.Request, in *registry.Instance) {
 func callersNode(q *http.Request) string {
 	host, _ := url.PathUnescape(q.Header.Get("Muster-Host")) // empty if malformed
 	pod, _ := url.PathUnescape(q.Header.Get("Muster-Pod"))
-	return localnode.OfRemote(host, pod)
+	return registry.RemoteNode(host, pod)
 }
 
 // explainCheck adds the remedy to the error for a registration that has a field for checks.

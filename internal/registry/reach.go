@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/hostaddr"
 	"github.com/musterhq/muster/internal/base/socket"
+	"github.com/musterhq/muster/internal/client/localnode"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -30,8 +32,13 @@ type Reach struct {
 	Members func() ([]string, error)
 	// Outbound returns the local address used to reach host. The default is RouteSource.
 	Outbound func(host string) (netip.Addr, error)
+	// Agent, if set, returns the agent whose socket the program uses. See SocketAgent.
+	Agent func() (localnode.Agent, error)
 
 	memberURLs []string // the last successful result of Members
+	// agent is the last successful result of Agent, and shared is set if this machine has its address.
+	agent  localnode.Agent
+	shared bool
 }
 
 // ErrUntold means that no member has published its client URLs yet. Members do so shortly after
@@ -49,6 +56,50 @@ func Whereabouts(members []sdk.Member) (urls []string, err error) {
 		urls = append(append(urls, m.ClientURLs...), m.PeerURLs...)
 	}
 	return urls, err
+}
+
+// OnSocket reports whether c connects through a Unix socket. That can change at its first calls.
+func OnSocket(c *sdk.Client) bool {
+	return slices.ContainsFunc(c.Endpoints(), func(e string) bool { return strings.HasPrefix(e, "unix://") })
+}
+
+// SocketAgent returns the agent whose socket c uses, or the zero value if there is none.
+func SocketAgent(ctx context.Context, c *sdk.Client) (localnode.Agent, error) {
+	if !OnSocket(c) {
+		return localnode.Agent{}, nil
+	}
+
+	agent, err := localnode.Ask(ctx, c.Conn())
+	if sdk.IsTransient(err) || ctx.Err() != nil || localnode.RefusalOf(err) != nil {
+		return agent, err
+	}
+	return agent, nil // the server may have no health service
+}
+
+// Host returns the default address of a program's instances, which may be a host name. On an agent's
+// socket it is that agent's address, if this machine has it too. Otherwise it is that of Addr.
+func (r *Reach) Host() (string, error) {
+	ip, err := r.Addr() // first, because a client finds the socket only when it makes a call
+	if r.Agent != nil {
+		switch agent, askErr := r.Agent(); {
+		case askErr != nil && r.agent.Node == "":
+			return "", cmp.Or(err, askErr)
+		case askErr != nil, agent.Addr == "" && r.agent.Addr != "": // the agent is restarting
+		case agent != r.agent || !r.shared:
+			r.agent, r.shared = agent, agent.Addr != "" && agent.SharesAddr()
+		}
+	}
+
+	if r.shared {
+		return r.agent.Addr, nil
+	}
+	if err == nil && ip.IsLoopback() && r.agent.Addr != "" { // the members' loopback is not a container's
+		ip, err = r.localAddr([]string{r.agent.Addr})
+	}
+	if err != nil {
+		return "", err
+	}
+	return ip.String(), nil
 }
 
 // Addr returns the address at which other hosts can reach this machine.

@@ -35,6 +35,8 @@ const MAX_SILENCE = 30 // seconds after which a subscription reconnects; the ser
 const MAX_AGE = 30 // seconds for which a connection is reused, so that changes of DNS and certificates take effect
 const MAX_IDLE = 16 // idle connections of all of a process's clients
 const PROBE_WAIT = 1 // seconds in which the server must respond on an idle connection
+const AGENT_WAIT = 1 // seconds for which a hung agent keeps a client from the default port
+const DEFAULT_URL = 'http://127.0.0.1:2379'
 const CONFIG_ROOT = '_muster/config/'
 const NEEDS_BODY = /^\/v3\/kv\/|^\/v1\/(topics\/[^/?]+|queues\/[^/?]+\/items)(\?|$)/ // no effect without the body
 
@@ -154,6 +156,7 @@ export class Client {
   #tls
   #ca
   #trust
+  #findsAgent
   #lateReleases = 0
   #refusedAt = -Infinity
   #nextTurn = 0
@@ -170,18 +173,22 @@ export class Client {
    *     login    MUSTERCTL_USER    NAME:PASSWORD; programs with local roles need none
    *     ca       MUSTERCTL_CACERT  a PEM file; the option replaces the default CAs, and the variable adds to them
    *
+   * Without a URL or login, the client uses the socket of this host's agent if its Unix user has a grant there, and
+   * otherwise 127.0.0.1:2379. Once either has served the client, it never changes to the other.
+   *
    * @param {{ url?: string, keysUrl?: string, login?: string, ca?: string }} options
    */
   constructor(options = {}) {
     checkOptions(options, 'url', 'keysUrl', 'login', 'ca')
     const { env } = process
     const { url = env.MUSTER, keysUrl = env.MUSTER_KEYS, login = env.MUSTERCTL_USER, ca } = options
-    this.url = url || 'http://127.0.0.1:2379'
+    this.url = url || DEFAULT_URL
     this.keysUrl = keysUrl || this.url.replace(':8521', ':2379')
     if (![this.url, this.keysUrl].every((u) => /^(https?:\/\/|unix:)/.test(u))) {
       throw new TypeError("Muster's URLs must begin with http:// or https://, or be unix:PATH")
     }
 
+    this.#findsAgent = !(url || keysUrl || login)
     this.#login = login && !login.includes(':') ? `${login}:${process.env.MUSTERCTL_PASSWORD ?? ''}` : login
     this.#ca = [this.url, this.keysUrl].some((u) => u.startsWith('https:')) ? readCA(ca) : undefined
     this.#tls = this.#ca && loadCA(this.#ca)
@@ -257,8 +264,10 @@ export class Client {
    * @returns {Promise<() => Promise<void>>}
    */
   async register(service, instance, addr, port, fields = {}) {
+    // An agent's refusal then has the command that allows the service.
+    const headers = { ...hostHeaders(), 'Muster-Service': quote(String(service).toLowerCase()) }
     const registration = new Registration(this, String(service), String(instance), addr, port, fields, {
-      create: (path, body, timeout) => this.#send('PUT', path, { body, timeout, headers: hostHeaders() }, readJSON),
+      create: (path, body, timeout) => this.#send('PUT', path, { body, timeout, headers }, readJSON),
       hold: (path, signal) => this.#holdPresence(path, signal),
       release: (remove, wait) => this.#release(service, remove, wait),
       inOutage: () => this.#lateReleases > 0,
@@ -765,8 +774,52 @@ export class Client {
    * @param {(response: http.IncomingMessage, setLimit: (seconds: number) => void) => Promise<T>} read
    *   may replace the timeout with setLimit
    */
-  async #send(method, path, { body, timeout = TIMEOUT, signal, held, headers }, read) {
-    const { url, socketPath } = locate(path.startsWith('/v3/') ? this.keysUrl : this.url, path)
+  async #send(method, path, options, read) {
+    const objection = this.#findsAgent ? await this.#findAgent(options) : undefined
+    try {
+      return await this.#sendTo(path.startsWith('/v3/') ? this.keysUrl : this.url, method, path, options, read)
+    } catch (error) {
+      throw objection && turnsAway(error) ? objection : error
+    }
+  }
+
+  /**
+   * Changes to the agent's socket if that admits this user. Returns the agent's refusal or timeout.
+   * @param {{ signal?: AbortSignal, headers?: Record<string, string> }} options those of the caller's request
+   */
+  async #findAgent({ signal, headers: { 'Muster-Service': service } = {} }) {
+    if (this.url !== DEFAULT_URL || this.keysUrl !== DEFAULT_URL) return undefined
+    /** @type {Record<string, string>} */
+    const headers = service ? { 'Muster-Service': service } : {}
+    for (const url of agentSockets()) {
+      try {
+        await this.#sendTo(url, 'GET', '/version', { timeout: AGENT_WAIT, signal, headers }, readJSON)
+        break
+      } catch (error) {
+        if (!(error instanceof MusterError)) throw error
+        if (unsent.has(error)) continue // the socket is stale
+        unsent.add(error) // as for the caller's own request
+        return error
+      }
+    }
+    return undefined
+  }
+
+  /** Ends the search for the agent, because the other server may belong to another cluster. @param {string} server */
+  #stayWith(server) {
+    if (this.#findsAgent && this.url === DEFAULT_URL && this.keysUrl === DEFAULT_URL) this.url = this.keysUrl = server
+    this.#findsAgent = false
+  }
+
+  /**
+   * Is like #send, at the given server.
+   * @template T
+   * @param {string} server @param {string} method @param {string} path
+   * @param {RequestOptions & { held?: boolean, headers?: Record<string, string> }} options
+   * @param {(response: http.IncomingMessage, setLimit: (seconds: number) => void) => Promise<T>} read
+   */
+  async #sendTo(server, method, path, { body, timeout = TIMEOUT, signal, held, headers }, read) {
+    const { url, socketPath } = locate(server, path)
     const endpoint = socketPath ? `unix:${socketPath}` : url.host
     const secure = url.protocol === 'https:'
     const payload = Buffer.isBuffer(body) ? body : Buffer.from(JSON.stringify(body) ?? '')
@@ -829,6 +882,7 @@ export class Client {
         reusable = pooled && [404, 409].includes(status)
         throw new MusterError(status, message)
       }
+      this.#stayWith(server)
       const result = await read(response, setLimit)
       reusable = pooled
       return result
@@ -1040,7 +1094,7 @@ class Registration {
       this.warned = true
     }
     if (owner === 'nobody' && !this.draining) {
-      const stored = await this.client.request('PUT', this.agentPath, { body: this.definition, timeout })
+      const stored = await this.internals.create(this.agentPath, this.definition, timeout)
       this.name = `${stored.service}.${stored.namespace}/${stored.instance}`
       wakeReaders()
       this.defined = true
@@ -1382,6 +1436,24 @@ function hostHeaders() {
     pod = env.POD_NAME || (!host.includes('.svc.') && hosts.startsWith('# Kubernetes-managed hosts file.\n') ? host : '')
   }
   return { 'Muster-Host': quote(host), 'Muster-Pod': quote(pod) }
+}
+
+/** Returns the URLs of the sockets of the user's own agent and the system's, if they exist. */
+function agentSockets() {
+  const { MUSTERTEST_STATE_DIR: state, XDG_STATE_HOME: userState, HOME: home } = process.env
+  const own = 'muster-agent/local/agent.sock'
+  const paths = [state ? `${state}/${own}` : '/run/muster-agent/local/agent.sock']
+  if (!state && home && process.geteuid?.()) paths.unshift(`${userState || `${home}/.local/state`}/${own}`)
+  return paths.filter((path) => existsSync(path)).map((path) => `unix:${path}`)
+}
+
+/**
+ * Reports whether a request without credentials has found no server, or one that needs credentials or TLS.
+ * @param {unknown} error
+ */
+function turnsAway(error) {
+  if (!(error instanceof MusterError)) return false
+  return unsent.has(error) || error.status === 401 || (error.status === 400 && error.message.includes('HTTPS'))
 }
 
 /** Returns the URL of a route, and the path of the server's Unix socket, if any. @param {string} server @param {string} path */

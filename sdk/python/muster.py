@@ -67,6 +67,8 @@ _MAX_IDLE = 16  # idle connections of all of a process's clients
 _PROBE_WAIT = 1  # seconds in which the server must respond on an idle connection
 _INHERIT_EVERY = 0.1  # seconds between a forked child's looks at its parent's value
 _MAX_SHARED = 16 << 20  # bytes of a value that a forked child can get from its parent
+_AGENT_WAIT = 1  # seconds for which a hung agent keeps a client from the default port
+_DEFAULT_URL = "http://127.0.0.1:2379"
 _CONFIG_ROOT = "_muster/config/"
 _NEEDS_BODY = re.compile(r"/v3/kv/|/v1/(topics/[^/?]+|queues/[^/?]+/items)(\?|$)")  # no effect without the body
 _PID_LIMIT = 1 << 22  # Linux's PID_MAX_LIMIT
@@ -182,10 +184,13 @@ class Client:
     keys_url  MUSTER_KEYS       the agent's etcd-listen; by default url, with port 2379 in place of 8521
     login     MUSTERCTL_USER    NAME:PASSWORD; programs with local roles need none
     ca        MUSTERCTL_CACERT  a PEM file; the argument replaces the default CAs, and the variable adds to them
+
+    Without a URL or login, the client uses the socket of this host's agent if its Unix user has a grant there, and
+    otherwise 127.0.0.1:2379. Once either has served the client, it never changes to the other.
     """
 
     def __init__(self, url: str = "", keys_url: str = "", login: str = "", ca: str | os.PathLike[str] = "") -> None:
-        self.url = url or os.environ.get("MUSTER") or "http://127.0.0.1:2379"
+        self.url = url or os.environ.get("MUSTER") or _DEFAULT_URL
         self.keys_url = keys_url or os.environ.get("MUSTER_KEYS") or self.url.replace(":8521", ":2379")
         if not all(u.startswith(("http://", "https://", "unix:")) for u in (self.url, self.keys_url)):
             raise ValueError("Muster's URLs must begin with http:// or https://, or be unix:PATH")
@@ -194,6 +199,7 @@ class Client:
         if login and ":" not in login:
             login += ":" + os.environ.get("MUSTERCTL_PASSWORD", "")
         self._headers = {"Authorization": "Basic " + _encode(login)} if login else {}
+        self._finds_agent = not (url or keys_url or login or os.environ.get("MUSTER") or os.environ.get("MUSTER_KEYS"))
         self._found: dict[str, Any] = {}  # the last answer to each lookup
         self._ca = ca and os.path.abspath(ca)
         self._tls = _load_ca(ca) if any(u.startswith("https:") for u in (self.url, self.keys_url)) else None
@@ -795,7 +801,58 @@ class Client:
 
         held makes it a request for presence, and gets the socket. Like a stream, it has a connection of its own.
         """
+        objection = self._find_agent((headers or {}).get("Muster-Service", ""))
         base = self.keys_url if path.startswith("/v3/") else self.url
+        opening = self._open_at(base, method, path, body, timeout, stop, stream, held, headers)
+        with contextlib.ExitStack() as stack:
+            try:
+                response = stack.enter_context(opening)
+            except Error as error:
+                if objection and _turns_away(error):
+                    raise objection from None
+                raise
+            self._keep(base)
+            yield response
+
+    def _find_agent(self, service: str) -> Error | None:
+        """Changes to the agent's socket if that admits this user. Returns the agent's refusal or timeout."""
+        if not self._finds_agent or (self.url, self.keys_url) != (_DEFAULT_URL, _DEFAULT_URL):
+            return None
+        headers = {"Muster-Service": service} if service else {}
+        for url in _agent_sockets():
+            try:
+                with self._open_at(url, "GET", "/version", None, _AGENT_WAIT, headers=headers) as response:
+                    response.read()
+            except Error as error:
+                if error._unsent:  # the socket is stale
+                    continue
+                error._unsent = True  # as for the caller's own request
+                return error
+            self._keep(url)
+            break
+        return None
+
+    def _keep(self, url: str) -> None:
+        """Ends the search for the agent, because the other server may belong to another cluster."""
+        if self._finds_agent:
+            if self.url == self.keys_url == _DEFAULT_URL:
+                self.url = self.keys_url = url
+            self._finds_agent = False
+
+    @contextlib.contextmanager
+    def _open_at(
+        self,
+        base: str,
+        method: str,
+        path: str,
+        body: Any,
+        timeout: float,
+        stop: Callable[[], bool] | None = None,
+        stream: bool = False,
+        held: Callable[[socket.socket], object] | None = None,
+        headers: dict[str, str] | None = None,
+    ) -> Iterator[http.client.HTTPResponse]:
+        """Is like _open, at the given URL."""
         url = urllib.parse.urlsplit(base)
         endpoint = base if url.scheme == "unix" else url.netloc
         connect: Callable[..., http.client.HTTPConnection] = http.client.HTTPConnection
@@ -1057,7 +1114,7 @@ class _Registration:
             log.warning("a later registration has replaced %s: give each copy its own ID", self.agent_path)
             self.warned = True
         if owner == "nobody" and not self.leaving:
-            stored = self.request("PUT", self.agent_path, self.definition, timeout)
+            stored = self.create(self.agent_path, self.definition, timeout)
             self.name = "{service}.{namespace}/{instance}".format_map(stored)
             self.defined = True
             self.hold(self.agent_path)
@@ -1069,9 +1126,7 @@ class _Registration:
         if not self.grant:
             if self.leaving:
                 return _VERIFY_EVERY
-            body = {**self.body, **self.health}
-            with self.client._open("PUT", self.path, body, timeout, headers=_host_headers()) as response:
-                self.grant = json.loads(response.read())
+            self.grant = self.create(self.path, {**self.body, **self.health}, timeout)
             self.reported, self.renew_at = self.health, time.monotonic() + self.grant["renew_every"]
             self.hold(f"/v1/leases/{self.grant['lease']}")
         elif time.monotonic() >= self.renew_at:
@@ -1082,6 +1137,12 @@ class _Registration:
             self.reported = self.health
         delay = _time_left(self.renew_at)
         return min(delay, _CHECK_EVERY / (8 if self.missed else 1)) if self.check else delay
+
+    def create(self, path: str, body: dict[str, Any], timeout: float) -> Any:
+        """Names the service, so that an agent's refusal has the command that allows it."""
+        headers = {**_host_headers(), "Muster-Service": _quote(self.service.lower())}
+        with self.client._open("PUT", path, body, timeout, headers=headers) as response:
+            return json.loads(response.read())
 
     def check_port(self) -> None:
         """Updates health. A port that has passed must fail twice in a row."""
@@ -1757,6 +1818,21 @@ def _connect(connection: http.client.HTTPConnection, endpoint: str, owner: int) 
     sock: socket.socket = connection.sock
     _sockets.add(sock)
     return sock
+
+
+def _agent_sockets() -> list[str]:
+    """Returns the URLs of the sockets of the user's own agent and the system's, if they exist."""
+    paths, own = ["/run/muster-agent/local/agent.sock"], "muster-agent/local/agent.sock"
+    if state := os.environ.get("MUSTERTEST_STATE_DIR"):
+        paths = [f"{state}/{own}"]
+    elif (home := os.environ.get("HOME")) and hasattr(os, "geteuid") and os.geteuid():
+        paths.insert(0, f"{os.environ.get('XDG_STATE_HOME') or home + '/.local/state'}/{own}")
+    return [f"unix:{path}" for path in paths if os.path.exists(path)]
+
+
+def _turns_away(error: Error) -> bool:
+    """Reports whether a request without credentials has found no server, or one that needs credentials or TLS."""
+    return error._unsent or error.status == 401 or (error.status == 400 and "HTTPS" in str(error))
 
 
 def _pool_key(*settings: object) -> object:

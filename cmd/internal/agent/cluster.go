@@ -34,6 +34,7 @@ func (a *agent) connect(ctx context.Context) error {
 		store.Internal.Dial = append(store.Internal.Dial, a.localToken.DialOption())
 	}
 	own := store
+	own.Internal.FindsAgent = a.cfg.findsAgent
 	own.Internal.Account = signin.OpenAccount(a.cfg.path(ownTicketFile), a.log)
 	if a.client, err = sdk.Open(ctx, own); err != nil {
 		return err

@@ -40,6 +40,8 @@ type settings struct {
 	store    registrar.StoreConfig // the file's "store" section, an alternative to the access flags
 	enroll   enrollConfig
 	node     string // the node name; set by the validation of registrarPart
+	// findsAgent is set in a `muster registrar` without endpoints or an identity.
+	findsAgent bool
 	// givenNode is the node name as it was configured, which may have capitals and dots.
 	givenNode string
 	// allowInsecure lifts the rule of core/access for the listeners on network addresses.

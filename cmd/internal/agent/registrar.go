@@ -298,6 +298,7 @@ func OpenRegistrar(
 	c := newConfig(parts...)
 	metrics.listen, c.EarlyDetection = cfg.MetricsListen, cfg.EarlyDetection
 	p.cfg, c.node, c.enroll.stored, c.enroll.anyEndpoints = cfg.Config, cfg.Node.Name, cfg.Identity, cfg.AnyEndpoints
+	c.findsAgent = cfg.AnyEndpoints && cfg.Identity == nil
 	c.useStore(cfg.Store)
 	if cfg.Identity != nil {
 		if err := daemonid.CheckEndpoints(c.givenEndpoints()); err != nil {

@@ -1,14 +1,20 @@
-// Package localnode finds the node of a registration that names none: that of the agent through
-// which the program connects, if the agent is on the same host, and otherwise the host's name.
+// Package localnode is a program's side of the agent on its host. It finds the agent's socket for a
+// client without settings, and asks the agent for the node and address of a registration.
 package localnode
 
 import (
 	"cmp"
 	"context"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
 
 	"google.golang.org/grpc"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/internal/process/sockets"
 )
 
 // The headers of an agent's reply to a gRPC health check.
@@ -27,6 +33,14 @@ type Agent struct {
 	// Addr is the address of the agent's own instances. It is set only on the agent's socket, and
 	// only once the agent knows it.
 	Addr string
+}
+
+// SharesAddr reports whether this process's network has a.Addr too. That of a container may not.
+func (a Agent) SharesAddr() bool {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second) // bounds name resolution
+	defer cancel()
+	addrs, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", a.Addr) // none on failure
+	return slices.ContainsFunc(addrs, func(ip netip.Addr) bool { return sockets.IsLocal(ip.Unmap()) })
 }
 
 // Header returns the metadata from which [Ask] reads a.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"strings"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
@@ -63,3 +64,22 @@ func RefusalOf(err error) *Refusal {
 	}
 	return nil
 }
+
+// NameServices rewords a refusal as that of a registration of the services, so that it has one
+// command that allows them. It returns any other error unchanged.
+func NameServices(err error, services ...string) error {
+	r := RefusalOf(err)
+	if r == nil || len(services) == 0 {
+		return err
+	}
+	r.Service = strings.Join(services, ",")
+	return reworded{r.Error(), err}
+}
+
+type reworded struct {
+	text  string
+	cause error
+}
+
+func (e reworded) Error() string { return e.text }
+func (e reworded) Unwrap() error { return e.cause }

@@ -17,6 +17,9 @@ type Options struct {
 	Account *signin.Account
 	// InProcess is set for a member's clients of itself.
 	InProcess bool
+	// FindsAgent means that nobody has chosen the endpoint. A client without TLS or credentials then
+	// prefers the socket of its host's agent.
+	FindsAgent bool
 	// OnAnswer, if set, is called for each answer that shows that the cluster has a leader. It must not
 	// block.
 	OnAnswer func()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/cmd/internal/support/connect"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -68,16 +69,14 @@ func (v *invocation) residentMemory(ctx context.Context) (float64, error) {
 	if err != nil {
 		return 0, err
 	}
-	url := withScheme(v.g.endpoints[0], tls != nil)
+	url, transport := connect.HTTP(v.g.endpoints[0], tls, v.g.dialTimeout)
 	ctx, cancel := context.WithTimeout(ctx, v.g.commandTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/metrics", nil)
 	if err != nil {
 		return 0, err
 	}
-	client := &http.Client{Transport: &http.Transport{TLSClientConfig: tls}}
-	defer client.CloseIdleConnections()
-	resp, err := client.Do(req)
+	resp, err := (&http.Client{Transport: transport}).Do(req)
 	if err != nil {
 		return 0, err
 	}

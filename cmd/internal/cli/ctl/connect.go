@@ -33,6 +33,9 @@ func (g *globals) config(ctx context.Context, v *invocation) (sdk.Config, error)
 	if endpoints, err = g.findProfile(endpoints); err != nil {
 		return sdk.Config{}, err
 	}
+	if endpoints, err = g.findAgent(ctx, endpoints); err != nil {
+		return sdk.Config{}, err
+	}
 	to := g.access()
 	to.Endpoints, to.Ask = endpoints, func() (string, error) { return askPassword(v) }
 	cfg, err := to.Config()
@@ -42,6 +45,7 @@ func (g *globals) config(ctx context.Context, v *invocation) (sdk.Config, error)
 		return cfg, wrapFailure(exitArgs, "", err)
 	}
 	cfg.Timeout, cfg.MaxMsgSize, cfg.Dial = g.commandTimeout, g.maxReceiveBytes, g.dialer(endpoints)
+	cfg.Internal.FindsAgent = g.route != nil && !g.route.HasAgent // the agent may be starting
 	cfg.Internal.Dial = append(cfg.Internal.Dial, calltimeout.DialOption())
 	cfg.Logger = slog.New(slog.DiscardHandler) // commands report outages themselves
 	if g.debug {

@@ -159,7 +159,7 @@ const adviceNewAdmin = "if no administrator has a working profile, " +
 const (
 	adviceSudo   = "if this machine runs a member that was started with --init, run the command with sudo"
 	adviceRemote = "for a secure cluster on other machines, get a profile with 'muster ctl enroll', " +
-		"or give this host's agent the setting 'etcd-listen: 127.0.0.1:2379'"
+		"or start this host's agent"
 )
 
 // guessesEndpoint reports whether the command uses the default endpoint, for lack of any other.

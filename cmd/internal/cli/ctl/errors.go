@@ -105,6 +105,7 @@ func report(cmd *cobra.Command, g *globals, err error) error {
 	if done := (reported{}); errors.As(err, &done) {
 		return done
 	}
+	err = g.withAgentRefusal(err)
 	code, hint, started := exitError, "", false
 	if f := (*failure)(nil); errors.As(err, &f) {
 		code, hint, started = f.code, f.hint, f.started

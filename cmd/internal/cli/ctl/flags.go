@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/cmd/internal/support/connect"
 	"github.com/musterhq/muster/cmd/internal/support/help"
+	"github.com/musterhq/muster/internal/client/localnode"
 	"github.com/musterhq/muster/internal/identity/profile"
 	"github.com/musterhq/muster/internal/process/config"
 )
@@ -48,6 +49,8 @@ type globals struct {
 	profileSought bool
 	// profileEndpoints is set if the endpoints come from a profile.
 	profileEndpoints bool
+	// route is nil unless the command has looked for the host's agent.
+	route *localnode.Route
 
 	flags *pflag.FlagSet
 }
@@ -55,7 +58,11 @@ type globals struct {
 func (g *globals) register(root *cobra.Command) {
 	f := root.PersistentFlags()
 	g.flags, g.isEtcdctl = f, root.Name() == "etcdctl"
-	f.StringSliceVar(&g.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "comma-separated member addresses: host:port, http://, https:// or unix://")
+	usage := "comma-separated member addresses: host:port, http://, https:// or unix://"
+	if !g.isEtcdctl {
+		usage += "; a profile, or else this host's agent, replaces the default"
+	}
+	f.StringSliceVar(&g.endpoints, "endpoints", []string{localnode.Port}, usage)
 	f.StringVarP(&g.format, "write-out", "w", "simple",
 		"output format: fields, json, protobuf, simple or table; without it, lists typed at a shell are columns")
 	f.BoolVar(&g.hex, "hex", false, "print keys, values and ids in hexadecimal")

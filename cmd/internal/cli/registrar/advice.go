@@ -26,13 +26,8 @@ func withSafeRemedy(err error, node string) error {
 		return err
 	}
 
-	separate := "choose another name with --node or node.name"
-	if refusal.Code != enroll.NameTaken {
-		separate += ", and " + enroll.AskForRights(enroll.Agent, "")
-	}
-	return fmt.Errorf("cannot enroll as %s: %s: "+
-		"if this host runs 'muster agent', add the service to that agent instead (--service or --services-dir); "+
-		"beside another registrar, use the same --data-dir; "+
-		"otherwise, %s. A token made with --name revokes the name's holder, so use one only if there is none "+
-		"or its data directory is lost", enroll.User(enroll.Agent, node), cause, separate)
+	return fmt.Errorf("cannot enroll as %s: %s: if this host runs 'muster agent', omit the token and the endpoints, "+
+		"so that the registrar uses that agent; beside another registrar, use the same --data-dir; "+
+		"on another host, choose another --node. A token made with --name revokes the name's holder",
+		enroll.User(enroll.Agent, node), cause)
 }

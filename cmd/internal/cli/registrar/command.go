@@ -48,7 +48,9 @@ type storeFlags struct {
 func (f *storeFlags) add(cmd *cobra.Command) {
 	fs := cmd.Flags()
 	f.variables.Flags = fs
-	fs.StringSliceVar(&f.endpoints, "endpoints", nil, "member addresses, as host:port or URL; can also be set by MUSTER_ENDPOINTS or ETCDCTL_ENDPOINTS (default: those of the enrolled cluster, else 127.0.0.1:2379)")
+	fs.StringSliceVar(&f.endpoints, "endpoints", nil,
+		"member addresses, as host:port or URL; can also be set by MUSTER_ENDPOINTS or ETCDCTL_ENDPOINTS "+
+			"(default: those of the enrolled cluster, else this host's agent, else 127.0.0.1:2379)")
 	fs.StringVar(&f.enrollFile, "enroll-file", "", "file with a token from 'muster ctl token create --for agent', needed only for the first start (default: $"+exchange.TokenVariable+")")
 	fs.StringVar(&f.dataDir, "data-dir", "", "directory for the enrolled identity (default "+systemDataDir+" for root, else ~/.local/state/muster-registrar)")
 	fs.StringVar(&f.cacert, "cacert", "", "CA certificates used to verify the members")
@@ -122,14 +124,15 @@ func Command() *cobra.Command {
 	var file string
 	cmd := &cobra.Command{
 		Use:   "registrar --config FILE",
-		Short: "Register services as a sidecar, on a host without an agent",
+		Short: "Register services as a sidecar, with or without an agent",
 		Long: `Register the services listed in a configuration file. The registrar runs their health checks, holds one lease, and keeps
 the registry consistent with the file and the check results, including after cluster outages.
 
 On SIGTERM or SIGINT, the registrar drains the instances, waits for drain.delay, deregisters them and exits. A second signal
 skips the wait. SIGHUP reloads the file; an invalid file changes nothing.
 
-In a secure cluster, the registrar enrolls with a token for an agent, and renews its certificate as the agent does.`,
+On a host with an enrolled agent, the registrar needs no endpoints or token. It uses the agent's socket, and prints
+the command that allows its services. On any other host of a secure cluster, it enrolls with a token for an agent.`,
 		Example: `  muster registrar --config /etc/muster/registrar.yaml
   muster registrar --config registrar.yaml \
     --endpoints 10.0.0.1:2379,10.0.0.2:2379

@@ -44,6 +44,9 @@ The exit code is that of the command. Without a command, the service stays regis
 The command must stay in the foreground; if it daemonizes, the exit code is 1.
 If the command fails and was the service's last instance, 'muster ctl doctor' reports the service as vanished.
 
+On a host with an enrolled agent, the registrar needs no endpoints or token. It uses the agent's socket, and prints
+the command that allows the service. It registers the service as soon as that has run.
+
 SIGTERM and SIGINT drain the instance. After --drain-delay the command gets the signal, and the rest of its process
 group follows in a way that lets running requests finish. A known server gets its own stop signal instead, which then
 also starts the drain: SIGQUIT for nginx and php-fpm, SIGWINCH for Apache, SIGUSR1 for HAProxy, and SIGINT for
@@ -140,7 +143,8 @@ A lone unnamed port is named http if a plain HTTP check requests it.`,
 	fs.StringVar(&f.id, "id", "", "instance id (default NODE-NAME, or NODE-NAME-PORT for a second replica on a host)")
 	fs.StringVar(&f.node, "node", "",
 		"node name (default that of this host's agent, if it is the endpoint, else the host name)")
-	fs.StringVar(&f.addr, "addr", "", "address to register: IP, host name, iface:NAME or cidr:PREFIX (default the local address used to reach the cluster)")
+	fs.StringVar(&f.addr, "addr", "", "address to register: IP, host name, iface:NAME or cidr:PREFIX "+
+		"(default the agent's, on its socket and in its network, else the local address used to reach the cluster)")
 	fs.StringVar(&f.version, "version", "", "the service's version")
 	fs.StringArrayVar(&f.tags, "tag", nil, "service tag; may be repeated, and may contain a comma only as in NAME=A,B")
 	fs.StringArrayVar(&f.meta, "meta", nil, "metadata as key=value; may be repeated")

@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 
+	"github.com/musterhq/muster/internal/files/statedir"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/enroll/exchange"
 	"github.com/musterhq/muster/internal/identity/profile"
@@ -191,26 +191,10 @@ func withEndpoints(t enroll.Token, endpoints []string) enroll.Token {
 	return t
 }
 
-// stateVariable keeps tests away from the developer's identities. It names a directory that replaces
-// both /var/lib and the user's state directory.
-const stateVariable = "MUSTERTEST_STATE_DIR"
+// SystemDataDir returns the default data directory of a daemon that runs as root.
+func SystemDataDir(systemDir string) string { return statedir.System(systemDir) }
 
-// SystemDataDir returns the default data directory of a daemon that runs as root. That is systemDir,
-// except in tests.
-func SystemDataDir(systemDir string) string {
-	if dir := os.Getenv(stateVariable); dir != "" {
-		return filepath.Join(dir, filepath.Base(systemDir))
-	}
-	return systemDir
-}
-
-// DefaultDataDir returns the directory in which a daemon keeps its identity and its other state:
-// systemDir for root and for a user without a home, and otherwise a directory of the same name in
-// the user's state directory.
+// DefaultDataDir returns the directory in which a daemon keeps its identity and its other state.
 func DefaultDataDir(systemDir string, getenv func(string) string) string {
-	home := cmp.Or(getenv("HOME"), getenv("USERPROFILE"))
-	if os.Geteuid() == 0 || home == "" || os.Getenv(stateVariable) != "" {
-		return SystemDataDir(systemDir)
-	}
-	return filepath.Join(cmp.Or(getenv("XDG_STATE_HOME"), filepath.Join(home, ".local", "state")), filepath.Base(systemDir))
+	return statedir.Default(systemDir, getenv)
 }

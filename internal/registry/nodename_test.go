@@ -1,10 +1,8 @@
-package localnode
+package registry
 
 import (
 	"strings"
 	"testing"
-
-	"github.com/musterhq/muster/internal/registry"
 )
 
 func TestDefaultNodeName(t *testing.T) {
@@ -14,9 +12,9 @@ func TestDefaultNodeName(t *testing.T) {
 		{"h1.example.com", "", "", podHosts, "h1"},
 		{"h1.example.com", "", "h1.example.com", "", "h1"},
 		{"web-0", "set", "web-0", podHosts, "web-0"},
-		{"web-1.4-x", "set", "web-1.4-x", "", registry.Label("web-1.4-x")},
-		{"web-1.4-x", "set", "", podHosts, registry.Label("web-1.4-x")},
-		{long[:62], "set", long, podHosts, registry.Label(long)},
+		{"web-1.4-x", "set", "web-1.4-x", "", Label("web-1.4-x")},
+		{"web-1.4-x", "set", "", podHosts, Label("web-1.4-x")},
+		{long[:62], "set", long, podHosts, Label(long)},
 		{"ip-1.ec2.internal", "set", "", nodeHosts, "ip-1"},
 		{"ip-1.ec2.internal", "set", "agent-x", nodeHosts, "ip-1"},
 		{"web-0.web.shop.svc.cluster.local", "set", "", podHosts, "web-0"},
@@ -25,6 +23,20 @@ func TestDefaultNodeName(t *testing.T) {
 		got := defaultNodeName(c.host, func(name string) string { return env[name] }, func(string) ([]byte, error) { return []byte(c.hosts), nil })
 		if got != c.want {
 			t.Errorf("%+v: got %s", c, got)
+		}
+	}
+}
+
+func TestARemoteHostGetsTheNodeOfItsSidecar(t *testing.T) {
+	for _, c := range []struct{ host, pod, want string }{
+		{"", "", ""},
+		{"H1.example.com", "", "h1"},
+		{"web_1", "", Label("web_1")},
+		{"web-1.4-x", "web-1.4-x", Label("web-1.4-x")},
+		{"ip-1.ec2.internal", "agent-x", "ip-1"},
+	} {
+		if got := RemoteNode(c.host, c.pod); got != c.want {
+			t.Errorf("%+v: got %q", c, got)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/base/socket"
+	"github.com/musterhq/muster/internal/client/localnode"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -67,6 +68,36 @@ func TestHostsOfEndpoints(t *testing.T) {
 	for in, want := range map[string]string{"h:1": "h", "http://h:1": "h", "https://[::1]:1": "::1", "unix:///run/x": "127.0.0.1", "unix:/run/x": "127.0.0.1", "[::1]:2379": "::1"} {
 		if got := socket.HostOf(in); got != want {
 			t.Errorf("%s: got %q", in, got)
+		}
+	}
+}
+
+func TestAProgramOnTheSocketGetsTheAgentsAddressOnlyInItsNetwork(t *testing.T) {
+	const own, foreign = "172.17.0.2", "192.0.2.1" // no machine has the latter
+	for name, c := range map[string]struct{ agent, member, want string }{
+		"the agent's network":             {"127.0.0.1", "10.0.0.5", "127.0.0.1"},
+		"a host name":                     {"localhost", "10.0.0.5", "localhost"},
+		"a container":                     {foreign, "10.0.0.5", own},
+		"a container, and a local member": {foreign, "127.0.0.1", own},
+		"an agent without an address":     {"", "10.0.0.5", own},
+	} {
+		r := Reach{
+			Endpoints: []string{"unix://" + localnode.SystemSocket},
+			Members:   func() ([]string, error) { return []string{"https://" + c.member + ":2379"}, nil },
+			Agent:     func() (localnode.Agent, error) { return localnode.Agent{Node: "h1", Addr: c.agent}, nil },
+			Outbound: func(host string) (netip.Addr, error) {
+				if host != "127.0.0.1" {
+					host = own
+				}
+				return netip.ParseAddr(host)
+			},
+		}
+		if got, err := r.Host(); got != c.want {
+			t.Errorf("%s: got %q, %v; want %s", name, got, err, c.want)
+		}
+		r.Agent = func() (localnode.Agent, error) { return localnode.Agent{}, errDown }
+		if got, err := r.Host(); got != c.want {
+			t.Errorf("%s: got %q, %v without the agent; want %s", name, got, err, c.want)
 		}
 	}
 }

@@ -43,17 +43,17 @@ type Route struct {
 // Python and Node clients follow the same rule.
 func Find(ctx context.Context) Route {
 	dirs := []string{statedir.Default(SystemDataDir, os.Getenv), statedir.System(SystemDataDir)}
-	return find(ctx, slices.Compact(dirs), Port)
+	return find(ctx, slices.Compact(dirs), Port, askTimeout)
 }
 
 // find implements Find, for the first of the data directories whose agent listens.
-func find(ctx context.Context, dataDirs []string, port string) Route {
+func find(ctx context.Context, dataDirs []string, port string, timeout time.Duration) Route {
 	for _, dir := range dataDirs {
 		path := SocketOf(dir)
 		if _, err := os.Stat(path); err != nil {
 			continue
 		}
-		listens, err := probe(ctx, "unix", path)
+		listens, err := probe(ctx, "unix", path, timeout)
 		if !listens {
 			continue
 		}
@@ -63,7 +63,7 @@ func find(ctx context.Context, dataDirs []string, port string) Route {
 			return r
 		}
 		// Unavailable is also the result at a secure member, which hangs up.
-		if listens, err := probe(ctx, "tcp", port); listens && status.Code(err) != codes.Unavailable {
+		if listens, err := probe(ctx, "tcp", port, timeout); listens && status.Code(err) != codes.Unavailable {
 			r.Endpoint = port
 		}
 		return r
@@ -72,8 +72,8 @@ func find(ctx context.Context, dataDirs []string, port string) Route {
 }
 
 // probe reports whether a server accepts connections at addr, and if so, the error of [Ask].
-func probe(ctx context.Context, network, addr string) (listens bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+func probe(ctx context.Context, network, addr string, timeout time.Duration) (listens bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	var accepted atomic.Bool

@@ -2,10 +2,8 @@ package ctl
 
 import (
 	"context"
-	"errors"
 
 	"github.com/musterhq/muster/internal/client/localnode"
-	"github.com/musterhq/muster/sdk"
 )
 
 // findAgent sets g.route if nothing says how to connect, and returns the endpoints to use. It chooses
@@ -27,16 +25,13 @@ func (g *globals) findAgent(ctx context.Context, endpoints []string) ([]string, 
 	return g.endpoints, nil
 }
 
-// withAgentRefusal returns the refusal of the host's agent in place of err, if that is the cause.
-func (g *globals) withAgentRefusal(err error) error {
-	refusal := localnode.RefusalOf(err)
-	if g.route != nil && g.route.Refusal != nil && errors.Is(err, sdk.ErrUnauthenticated) {
-		refusal = g.route.Refusal
+// grantAdvice returns the refusal of the host's agent, or "" if there was none. It is the remedy if
+// the server at the default endpoint asks for credentials.
+func (g *globals) grantAdvice() string {
+	if g.route == nil || g.route.Refusal == nil {
+		return ""
 	}
-	if refusal == nil {
-		return err
-	}
-	return agentRefusal(refusal)
+	return g.route.Refusal.Error()
 }
 
 func agentRefusal(r *localnode.Refusal) error {

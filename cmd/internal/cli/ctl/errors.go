@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/base/parse"
 	"github.com/musterhq/muster/internal/base/redact"
 	"github.com/musterhq/muster/internal/base/termescape"
+	"github.com/musterhq/muster/internal/client/localnode"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/identity/signin"
 	"github.com/musterhq/muster/internal/protocol/relayed"
@@ -105,7 +106,9 @@ func report(cmd *cobra.Command, g *globals, err error) error {
 	if done := (reported{}); errors.As(err, &done) {
 		return done
 	}
-	err = g.withAgentRefusal(err)
+	if refusal := localnode.RefusalOf(err); refusal != nil {
+		err = agentRefusal(refusal)
+	}
 	code, hint, started := exitError, "", false
 	if f := (*failure)(nil); errors.As(err, &f) {
 		code, hint, started = f.code, f.hint, f.started
@@ -113,6 +116,9 @@ func report(cmd *cobra.Command, g *globals, err error) error {
 	if !started && isLoginFailure(err) {
 		// Etcdctl logs in while connecting, so it reports a failed login with this code.
 		code = exitConnection
+	}
+	if hint == "" && errors.Is(err, sdk.ErrUnauthenticated) {
+		hint = g.grantAdvice()
 	}
 	if hint == "" && errors.Is(err, sdk.ErrUnavailable) {
 		hint = g.enrollAdvice(cmd.Context(), g.endpoints...)

@@ -206,8 +206,8 @@ func (in *inspector) getFrom(ctx context.Context, endpoint, path string, answer 
 		return errNoRoute
 	case refusal.Kind == "" || r.StatusCode >= http.StatusInternalServerError:
 		return refusal
-	case r.StatusCode == http.StatusUnauthorized && in.g.route != nil && in.g.route.Refusal != nil:
-		return agentRefusal(in.g.route.Refusal)
+	case r.StatusCode == http.StatusUnauthorized && in.g.grantAdvice() != "":
+		return &failure{code: exitError, text: refusal.Text, hint: in.g.grantAdvice()}
 	case r.StatusCode == http.StatusUnauthorized && strings.Contains(r.Header.Get("Via"), "muster-agent"):
 		return &failure{code: exitError, text: refusal.Text, hint: "specify --user with the correct password, " +
 			"or admit the host's programs with 'muster ctl host-group grant GROUP --local-role ROLE'; " +

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/musterhq/muster/internal/client/localnode"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
 	"github.com/musterhq/muster/sdk"
 )
@@ -58,10 +59,15 @@ func (h *leaseHolder) noteResult(err error) error {
 	return err
 }
 
+// isLeaseDenial reports whether another lease may work in place of the one whose request has failed.
+func isLeaseDenial(err error) bool {
+	return errors.Is(err, sdk.ErrPermissionDenied) && localnode.RefusalOf(err) == nil
+}
+
 // keys returns the keys that the lease holds.
 func (h *leaseHolder) keys(ctx context.Context) ([]string, error) {
 	keys, err := h.keysOf(ctx, h.id)
-	if errors.Is(err, sdk.ErrPermissionDenied) {
+	if isLeaseDenial(err) {
 		return nil, errLeaseDenied
 	}
 	return keys, err

@@ -2,7 +2,6 @@ package registrar
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/musterhq/muster/internal/base/chanutil"
@@ -96,7 +95,7 @@ func (h *leaseHolder) finishRenewal(r *renewal) error {
 	<-r.done
 
 	err := h.noteResult(r.err)
-	if errors.Is(err, sdk.ErrPermissionDenied) {
+	if isLeaseDenial(err) {
 		return errLeaseDenied
 	}
 	if err == nil && h.renewal == r { // another call may have noted it already

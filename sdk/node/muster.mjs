@@ -1453,7 +1453,8 @@ function agentSockets() {
  */
 function turnsAway(error) {
   if (!(error instanceof MusterError)) return false
-  return unsent.has(error) || error.status === 401 || (error.status === 400 && error.message.includes('HTTPS'))
+  const rejected = error.status === 400 && /user name is empty|to an HTTPS server/.test(error.message)
+  return unsent.has(error) || error.status === 401 || rejected
 }
 
 /** Returns the URL of a route, and the path of the server's Unix socket, if any. @param {string} server @param {string} path */

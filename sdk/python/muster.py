@@ -1832,7 +1832,8 @@ def _agent_sockets() -> list[str]:
 
 def _turns_away(error: Error) -> bool:
     """Reports whether a request without credentials has found no server, or one that needs credentials or TLS."""
-    return error._unsent or error.status == 401 or (error.status == 400 and "HTTPS" in str(error))
+    rejected = error.status == 400 and re.search("user name is empty|to an HTTPS server", str(error))
+    return error._unsent or error.status == 401 or bool(rejected)
 
 
 def _pool_key(*settings: object) -> object:

@@ -9,7 +9,6 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/client/localnode"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/registrar"
@@ -58,7 +57,7 @@ func TestAProgramGetsTheNodeOfItsAgentAndKeepsItsID(t *testing.T) {
 	f := newFixture(t)
 	f.start(withPrograms)
 	host, c := must.Have(os.Hostname())(t), f.connectToAgent()
-	own := strings.ToLower(localnode.Default(host))
+	own := strings.ToLower(registry.DefaultNode(host))
 	for want, ref := range map[string]registry.Ref{
 		"h1":                f.announce(c, "relayed", ""),
 		"h9":                f.announce(c, "named", "h9"),

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/binding"
@@ -207,6 +209,9 @@ func (g *globals) completeMessage(err error) string {
 func (g *globals) profileAdvice(err error) string {
 	p := g.profile
 	if p == nil {
+		if g.route != nil && g.route.Granted && message(err) == rpctypes.ErrorDesc(rpctypes.ErrGRPCPermissionDenied) {
+			return adviceUnixRole
+		}
 		if errors.Is(err, sdk.ErrUnavailable) && g.guessesEndpoint() && needsSudo() {
 			return unavailableAdvice(err, g) + "; " + adviceSudo
 		}

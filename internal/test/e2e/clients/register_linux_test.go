@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/client/localnode"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
@@ -86,7 +86,7 @@ func TestKilledScriptsLeaveLookupsLongBeforeTheirLeasesEnd(t *testing.T) {
 		}
 		time.Sleep(time.Second) // nothing shows that a request for presence has been accepted
 
-		member := localnode.OfRemote(harness.Must[string](h.T)(os.Hostname()), "")
+		member := registry.RemoteNode(harness.Must[string](h.T)(os.Hostname()), "")
 		for _, s := range all {
 			node := "h1"
 			if strings.Contains(s.path, "member") || strings.Contains(s.path, "parent") {

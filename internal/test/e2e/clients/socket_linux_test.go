@@ -34,15 +34,15 @@ while True:
 	nodeOnSocket = `const { Client } = await import(process.argv[1])
 const client = new Client()
 for (;;) {
-  const leave = await client.register('node.shop', 'a', '10.0.0.7', 80).catch((error) => console.log(error.message))
+  const leave = await client.register('cart.shop', 'a', '10.0.0.7', 80).catch((error) => console.log(error.message))
   await new Promise((resolve) => setTimeout(resolve, leave ? 3600e3 : 300))
 }`
 )
 
-// printedGrant returns the arguments of the command in a refusal. There must be no other command.
+// printedGrant returns the arguments of the command in a refusal. There must be no other grant.
 func printedGrant(t *testing.T, output string) string {
 	t.Helper()
-	commands := slices.Compact(regexp.MustCompile(`muster ctl [^'"\\]*`).FindAllString(output, -1))
+	commands := slices.Compact(regexp.MustCompile(`muster ctl host-group [^'"\\]*`).FindAllString(output, -1))
 	if len(commands) != 1 {
 		t.Fatalf("got the commands %q, want one, in:\n%s", commands, output)
 	}
@@ -110,7 +110,7 @@ func TestProgramsFindTheAgentAndPrintTheirGrant(t *testing.T) {
 		return err == nil
 	})
 	defer announcement.Close(context.WithoutCancel(ctx))
-	for _, service := range []string{"web", "go", "python", "node.shop"} {
+	for _, service := range []string{"web", "go", "python", "cart.shop"} {
 		c.Ctl(t, "service", "wait", service, "--node=h1")
 		harness.WantText(t, c.Ctl(t, "service", "show", service), "10.0.0.7:80")
 	}

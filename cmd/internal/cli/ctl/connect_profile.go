@@ -12,6 +12,8 @@ import (
 	"sync"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
 	"github.com/musterhq/muster/internal/base/retry"
 	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/binding"
@@ -159,7 +161,7 @@ const adviceNewAdmin = "if no administrator has a working profile, " +
 const (
 	adviceSudo   = "if this machine runs a member that was started with --init, run the command with sudo"
 	adviceRemote = "for a secure cluster on other machines, get a profile with 'muster ctl enroll', " +
-		"or give this host's agent the setting 'etcd-listen: 127.0.0.1:2379'"
+		"or start this host's agent"
 )
 
 // guessesEndpoint reports whether the command uses the default endpoint, for lack of any other.
@@ -207,6 +209,9 @@ func (g *globals) completeMessage(err error) string {
 func (g *globals) profileAdvice(err error) string {
 	p := g.profile
 	if p == nil {
+		if g.route != nil && g.route.Granted && message(err) == rpctypes.ErrorDesc(rpctypes.ErrGRPCPermissionDenied) {
+			return adviceUnixRole
+		}
 		if errors.Is(err, sdk.ErrUnavailable) && g.guessesEndpoint() && needsSudo() {
 			return unavailableAdvice(err, g) + "; " + adviceSudo
 		}

@@ -24,6 +24,8 @@ import (
 	"github.com/musterhq/muster/internal/process/systemd"
 )
 
+var errOldAgent = errors.New("the running agent lacks this command: restart it with this release")
+
 // A controlClient calls a running agent through its control socket.
 type controlClient struct {
 	dataDir, file string
@@ -102,7 +104,7 @@ func (r *controlClient) call(ctx context.Context, name string, in, out any) erro
 	if reply.StatusCode != http.StatusOK {
 		text, err := io.ReadAll(reply.Body)
 		if string(text) == "404 page not found\n" {
-			return errors.New("the running agent lacks this command: restart it with this release")
+			return errOldAgent
 		}
 		return errors.Join(errors.New(strings.TrimSpace(string(text))), err)
 	}

@@ -185,7 +185,7 @@ func checkSidecarsDrained(cmd *cobra.Command, r *controlClient, duration time.Du
 	const unchecked = "Warning: could not check for sidecars at this host's address: %v\n"
 	var report sidecarReport
 	switch err := r.call(cmd.Context(), "sidecars", nil, &report); {
-	case err != nil && strings.Contains(err.Error(), "lacks this command"):
+	case errors.Is(err, errOldAgent):
 		termescape.Fprintf(cmd.ErrOrStderr(), unchecked, err)
 	case err != nil:
 		return fmt.Errorf("the host is in maintenance, but the search for its sidecars failed: %w", err)

@@ -68,7 +68,7 @@ func (h *hostAddr) find(ctx context.Context, c *sdk.Client) (string, error) {
 	case err == nil:
 		return addr, nil
 	case errors.Is(callErr, sdk.ErrUnavailable), errors.Is(callErr, sdk.ErrUnauthenticated),
-		localnode.RefusalOf(callErr) != nil:
+		errors.Is(callErr, sdk.ErrPermissionDenied):
 		return addr, callErr // the registration would fail with any address
 	}
 	return addr, fmt.Errorf("endpoints: no address found: %w; set the address explicitly", err)

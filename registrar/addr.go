@@ -99,7 +99,7 @@ func (r *resolver) resolve(spec string) (string, error) {
 	default:
 		addr, err := r.reach.Host()
 		switch {
-		case errors.Is(err, sdk.ErrUnavailable), relayed.Admission(err) != "", localnode.RefusalOf(err) != nil:
+		case errors.Is(err, sdk.ErrUnavailable), relayed.Admission(err) != "", errors.Is(err, sdk.ErrPermissionDenied):
 			return "", accessError{err}
 		case errors.Is(err, sdk.ErrUnauthenticated):
 			return "", accessError{fmt.Errorf("%w: this host needs an enrollment token or valid credentials", err)}

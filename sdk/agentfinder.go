@@ -15,8 +15,8 @@ import (
 // routeAge is how long attempts share one search for the agent.
 const routeAge = 250 * time.Millisecond
 
-// An agentFinder sets the endpoint of a client without settings, by the rule of [localnode.Find]. The
-// methods of a nil agentFinder do nothing.
+// An agentFinder sets the endpoint of a client without settings, by the rule of [localnode.Find].
+// The methods of a nil agentFinder do nothing.
 type agentFinder struct {
 	ctx          context.Context // limits the searches
 	cancel       context.CancelFunc

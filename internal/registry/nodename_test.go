@@ -20,7 +20,8 @@ func TestDefaultNodeName(t *testing.T) {
 		{"web-0.web.shop.svc.cluster.local", "set", "", podHosts, "web-0"},
 	} {
 		env := map[string]string{"KUBERNETES_SERVICE_HOST": c.api, "POD_NAME": c.pod}
-		got := defaultNodeName(c.host, func(name string) string { return env[name] }, func(string) ([]byte, error) { return []byte(c.hosts), nil })
+		getenv := func(name string) string { return env[name] }
+		got := defaultNodeName(c.host, getenv, func(string) ([]byte, error) { return []byte(c.hosts), nil })
 		if got != c.want {
 			t.Errorf("%+v: got %s", c, got)
 		}

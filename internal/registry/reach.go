@@ -36,7 +36,7 @@ type Reach struct {
 	Agent func() (localnode.Agent, error)
 
 	memberURLs []string // the last successful result of Members
-	// agent is the last successful result of Agent, and shared is set if this machine has its address.
+	// agent is the last successful result of Agent, and shared is its SharesAddr.
 	agent  localnode.Agent
 	shared bool
 }

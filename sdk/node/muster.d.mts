@@ -106,6 +106,9 @@ export declare class Client {
      *     login    MUSTERCTL_USER    NAME:PASSWORD; programs with local roles need none
      *     ca       MUSTERCTL_CACERT  a PEM file; the option replaces the default CAs, and the variable adds to them
      *
+     * Without a URL or login, the client uses the socket of this host's agent if its Unix user has a grant there, and
+     * otherwise 127.0.0.1:2379. Once either has served the client, it never changes to the other.
+     *
      * @param {{ url?: string, keysUrl?: string, login?: string, ca?: string }} options
      */
     constructor(options?: {

@@ -6,8 +6,8 @@ import (
 	"github.com/musterhq/muster/internal/client/localnode"
 )
 
-// findAgent sets g.route if nothing says how to connect, and returns the endpoints to use. It chooses
-// before the first request, because some commands use HTTP or call each endpoint.
+// findAgent sets g.route if nothing says how to connect, and returns the endpoints to use. It
+// chooses before the first request, because some commands use HTTP or call each endpoint.
 func (g *globals) findAgent(ctx context.Context, endpoints []string) ([]string, error) {
 	hasEndpoints := g.flags.Changed("endpoints") || g.discoveryDomain != "" || g.profileEndpoints
 	hasCredentials := g.profile != nil || g.access().SetsTLS() || !g.insecureTransport || g.user+g.token != ""

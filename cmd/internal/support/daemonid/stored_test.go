@@ -23,7 +23,7 @@ func TestTestsDoNotUseTheDevelopersDataDirectories(t *testing.T) {
 	}
 
 	program.HideProfiles()
-	child, err := program.Start(program.NewOutput(), "", nil, "sh", "-c", "echo $"+stateVariable+"/muster-agent")
+	child, err := program.Start(program.NewOutput(), "", nil, "sh", "-c", "echo $"+program.StateEnv+"/muster-agent")
 	if err != nil {
 		t.Fatal(err)
 	}

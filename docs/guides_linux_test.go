@@ -13,9 +13,17 @@ import (
 	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
-var secureBlock = regexp.MustCompile("(?s)```sh secure\n(.*?)```")
+var (
+	secureBlock = regexp.MustCompile("(?s)```sh secure\n(.*?)```")
+	// neededRole matches a guide's link to the recipe for a role, and the flags of that role.
+	neededRole = regexp.MustCompile("\\[a (local )?role]\\(\\.\\./operate/host-groups\\.md#[a-z-]+\\) with `(.*?)`")
+)
+
+// nameUser is shell code that names the only user of one of the fixture's hosts.
+func nameUser(name string) string { return "echo " + name + ":x:0:0::/:/bin/sh > /etc/passwd" }
 
 // preparation returns the commands with which a guide prepares a secure cluster for its examples.
+// If the guide only describes a role, they create it as "guide", for all users or for anne.
 func preparation(t *testing.T, page string) (commands string) {
 	t.Helper()
 	text, err := os.ReadFile(page)
@@ -28,6 +36,13 @@ func preparation(t *testing.T, page string) (commands string) {
 	if !regexp.MustCompile(`^(muster ctl [^;&|\n]+\n){0,2}$`).MatchString(commands) {
 		t.Fatalf("%s may prepare the cluster with at most two ctl commands, but has:\n%s", page, commands)
 	}
+
+	if m := neededRole.FindSubmatch(text); m != nil {
+		commands += fmt.Sprintf("muster ctl role add guide %s\nmuster ctl host-group grant fleet --local-role guide", m[2])
+		if len(m[1]) == 0 {
+			commands += " --unix-user anne"
+		}
+	}
 	return commands
 }
 
@@ -35,7 +50,7 @@ func preparation(t *testing.T, page string) (commands string) {
 var guidesNotRun = map[string]string{
 	"guides/containers.md":  "'make host-test' runs it on the fixture, and 'make kubelet-test' its pod",
 	"guides/kubernetes.md":  "'make kubelet-test' runs it on a real node",
-	"guides/python-node.md": "TestThePythonAndNodeProgramsRunWithLocalRoles runs it on the fixture",
+	"guides/python-node.md": "TestThePythonAndNodeProgramsRunThroughTheAgent runs it on the fixture",
 	"guides/go.md":          "TestTheGoProgramsRunInAnotherModule runs it on the fixture",
 }
 
@@ -77,6 +92,7 @@ func TestGuidesWorkOnAUsedCluster(t *testing.T) {
 				h1.Run("sed -i 's/^services:.*/services: []/' /etc/muster/agent.yaml; muster agent reload --data-dir /var/lib/muster-agent")
 				p.Host("laptop").Await(`[ -z "$(muster ctl service list)" ]`)
 				h1.Stop()
+				h1.Run(nameUser("anne"))
 
 				steps := readSteps(t, page)
 				setup := attachHooks(t, page, steps)

@@ -45,9 +45,7 @@ func TestTheGoProgramsRunInAnotherModule(t *testing.T) {
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		h2 := p.Host("h2")
 		p.Host("laptop").Run(preparation(t, "guides/go.md"))
-		h2.Configure("MUSTER_ETCD_LISTEN=127.0.0.1:2379")
-		h2.Stop()
-		h2.Start()
+		h2.Run(nameUser("anne"))
 		h2.Await("muster ctl get config/limit")
 		runPrograms(t, nil, "sh", h2.Shell())
 	})

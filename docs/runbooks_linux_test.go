@@ -137,6 +137,9 @@ var runbookEvents = map[string]events{
 			r.resolveClusterTo("10.0.5")
 		},
 	},
+	"operate/host-groups.md": {
+		"sudo -u www-data muster": func(r *reader) { r.Host("h1").Run(nameUser("www-data")) },
+	},
 	"operate/members.md": {
 		"m4$":       func(r *reader) { r.AddHost("m4", "10.0.0.4") },
 		"--name m1": func(r *reader) { r.loseDisk("m1") },

@@ -8,21 +8,20 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/client/localnode"
 	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/prereq"
 	"github.com/musterhq/muster/internal/testutil/slot"
 )
 
-func TestThePythonAndNodeProgramsRunWithLocalRoles(t *testing.T) {
+func TestThePythonAndNodeProgramsRunThroughTheAgent(t *testing.T) {
 	slot.Parallel(t)
 	prereq.Programs(t, "python3", "node")
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		const page = "guides/python-node.md"
 		h2 := p.Host("h2")
 		p.Host("laptop").Run(preparation(t, page))
-		h2.Configure("MUSTER_HTTP_LISTEN=127.0.0.1:8521", "MUSTER_ETCD_LISTEN=127.0.0.1:2379")
-		h2.Stop()
-		h2.Start()
+		h2.Run(nameUser("anne"))
 		h2.Await("muster ctl get app/limit")
 
 		h2.Run(`mkdir -p node_modules/muster-client; cd node_modules/muster-client
@@ -39,7 +38,7 @@ func TestThePythonAndNodeProgramsRunWithLocalRoles(t *testing.T) {
 
 			app := cluster.NewDaemon(l.file)
 			app.Attach(t)
-			command := "MUSTER=http://127.0.0.1:8521 exec " + l.program + " " + l.file
+			command := "exec " + l.program + " " + l.file
 			if err := app.Exec("sh", h2.Shell(), command); err != nil {
 				t.Fatal(err)
 			}
@@ -48,7 +47,8 @@ func TestThePythonAndNodeProgramsRunWithLocalRoles(t *testing.T) {
 			}
 			registration := "muster ctl get --print-value-only /muster/v1/inst/default/web/h2-web-" + l.instance
 			h2.Await(registration + " | grep h2")
-			h2.Await("curl -f 127.0.0.1:8521/v1/services/web | grep " + l.instance)
+			curl := "curl -f --unix-socket " + localnode.SystemSocket
+			h2.Await(curl + " localhost/v1/services/web | grep " + l.instance)
 			if state := app.Terminate(t, time.Minute); !state.Success() {
 				t.Errorf("%s ended with %v", l.file, state)
 			}

@@ -70,9 +70,12 @@ prepare() { eval "$preparation" || exit; preparation=; }
 # start_enrolled_agent [FLAG...] starts the agent of h1, if the page runs on the production fixture.
 start_enrolled_agent() {
   $secure || return 0
-  muster agent --data-dir agent "$@" >> "$work/agent.log" 2>&1 &
+  muster agent --data-dir /var/lib/muster-agent "$@" >> "$work/agent.log" 2>&1 &
   eventually muster agent status --data-dir agent --ready
 }
+
+# name_user NAME gives the test's only user that name on a host of the production fixture.
+name_user() { echo "$1:x:0:0::/:/bin/sh" > /etc/passwd; }
 
 # request_as PROFILE URL [FLAG...] sends a request with a profile's certificate.
 request_as() { curl -sf --cacert "$1/ca.crt" --cert "$1/client.crt" --key "$1/client.key" "${@:2}"; }

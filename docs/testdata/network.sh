@@ -12,7 +12,7 @@ add_network() {
 }
 
 # add_host NAME ADDRESS adds a host. It sees $work/hosts/NAME in place of $work, so it cannot read
-# the other hosts' files, and has its own /var/lib. If $work/mnt exists, all hosts see it as /mnt.
+# the other hosts' files, and has its own /var/lib and /run. If $work/mnt exists, all hosts see it as /mnt.
 # A background job keeps the host's namespaces alive.
 add_host() {
   local root=$work/hosts/$1
@@ -20,6 +20,7 @@ add_host() {
   unshare --net --mount --uts bash -ec '
     hostname "$1"
     mount --bind "$2/var/lib" /var/lib
+    mount -t tmpfs tmpfs /run
     [ ! -d "$3/mnt" ] || mount --bind "$3/mnt" /mnt
     mount --bind "$2" "$3"
     touch "$3/ready"

@@ -1,7 +1,8 @@
 start_server
-start_enrolled_agent --etcd-listen 127.0.0.1:2379 --etcd-prefixes app/
+if $secure; then muster ctl host-group grant fleet --role guide; fi
+start_enrolled_agent --etcd-prefixes app/
 unset MUSTER_ENROLL_TOKEN
-eventually curl -f 127.0.0.1:2379/v3/kv/range -H 'Muster-Bytes: text' -d '{"key": "app/limits"}'
+if $secure; then eventually env -u MUSTERCTL_PROFILE muster ctl get app/limits; fi
 mkdir -p node_modules/muster-client
 cp "$docs"/../sdk/node/{muster.mjs,package.json} node_modules/muster-client
 cp "$docs/../sdk/python/muster.py" "$docs/../examples/publish/publish.sh" .
@@ -12,7 +13,7 @@ grep -F "$(block go)" "$docs/../examples/publish/main.go" || exit
 # The agent has a copy of the setting, with which a reader starts during an outage.
 if $secure; then
   grep -F 'etcd-prefixes: [app/]' "$docs/guides/config.md" || exit
-  expect 'copy_age_seconds.prefix="app/". 0' 'curl -s 127.0.0.1:2379/metrics'
+  expect 'copy_age_seconds.prefix="app/". 0' 'curl -s --unix-socket /run/muster-agent/local/agent.sock localhost/metrics'
   if muster agent status --data-dir agent | grep 'may not read'; then exit 1; fi
 fi
 #: background python3 shop.py

@@ -1,4 +1,4 @@
 start_server
-start_enrolled_agent --etcd-listen 127.0.0.1:2379
+start_enrolled_agent
 unset MUSTERCTL_PROFILE
 eventually muster ctl get nightly/

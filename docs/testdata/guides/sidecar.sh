@@ -1,9 +1,8 @@
 start_server
-# On an enrolled host, the first example connects through the agent.
 if $secure; then
-  eval "$(block sh 2)" || exit
+  name_user www-data
   unset MUSTER_ENROLL_TOKEN
-  start_enrolled_agent --etcd-listen 127.0.0.1:2379
+  start_enrolled_agent
 fi
 #: background muster registrar run
 #: after muster registrar run
@@ -15,20 +14,18 @@ if $secure; then
   kill $sidecar; wait $sidecar
   resolves web
 
-  # A sidecar with its own identity runs next to the agent.
-  eval "$(block sh) > enrolled.log 2>&1 &"
-  sidecar=$!
-  resolves h1-web-web.web.default 10.0.0.11
-  expect hello 'curl -s 10.0.0.11:8080'
-  kill $sidecar; wait $sidecar
+  # The unit runs with nothing but its own settings.
+  setting() { block ini "$2" | sed -n "s/^$1=//p"; }
+  start_unit() { env -i PATH="$PATH" "$@" $(setting ExecStart 1 | sed 's#/usr/bin/web#application#; s#/usr/bin/##') >> unit.log 2>&1 & }
+  start_unit
+  resolves h1-web.web.default 10.0.0.11
+  expect 'h1-web, PASSING' "$(block sh 2)"
+  kill $!; wait $!
   resolves web
 
-  # The unit runs under another host name, with nothing but its own settings.
+  # With a token, it enrolls as another host.
   hostname h13
-  setting() { block ini | sed -n "s/^$1=-\?//p"; }
-  echo "MUSTER_ENROLL_TOKEN=$(muster ctl token create --for agent --group fleet)" > /etc/muster/registrar.env
-  env -i PATH="$PATH" $(< "$(setting EnvironmentFile)") $(setting ExecStart | sed 's#/usr/bin/web#application#; s#/usr/bin/##') > unit.log 2>&1 &
+  start_unit $(setting Environment 2) MUSTER_ENROLL_TOKEN="$(eval "$(block sh 4)" | grep ^muster1)"
   resolves h13-web.web.default 10.0.0.11
   expect ok 'curl -s 10.0.0.11:8080'
-  expect 'h13-web, PASSING' "$(block sh 4)"
 fi

@@ -45,6 +45,5 @@ eventually grep -q 'Created a secure cluster' "$work/eu1.log"
 #: retry eu1$ dig
 #: after eu1$ dig
 # The section "Run a program" must work without a retry. The first sh block is for systemd.
-token=$(on m1 "set -e; $(block sh 2)" | grep ^muster1) || fail "m1 printed no token"
-program=$(block sh 3)
-prints h2 "set -e; ${program/CLIENT_TOKEN/$token}" $'*\nthe job is running' || fail "the job did not run"
+on m1 "set -e; $(block sh 2 | sed 's/anne$/root/')" || fail "the grant failed"
+prints h2 "$(block sh 3)" 'the job is running' || fail "the job did not run"

@@ -46,9 +46,9 @@ var units = map[byte]unit{
 	},
 }
 
-// A Host is a machine of a [Production], with its own address, host name, home directory, /etc and
-// /var/lib. All hosts share /mnt. The first letter of its name says what it runs: mN is a member,
-// hN an agent and bN a backup runner.
+// A Host is a machine of a [Production], with its own address, host name, home directory, /etc, /run
+// and /var/lib. All hosts share /mnt. The first letter of its name says what it runs: mN is a
+// member, hN an agent and bN a backup runner.
 type Host struct {
 	Name, Addr string
 
@@ -65,6 +65,7 @@ const hostSetup = `hostname "$1"
 mount --bind "$3" /mnt
 mount --bind "$2/var/lib" /var/lib
 mount --bind "$2/etc" /etc
+mount -t tmpfs tmpfs /run
 echo mounted
 exec sleep infinity`
 

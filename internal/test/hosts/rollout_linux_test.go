@@ -110,8 +110,7 @@ func TestAnOutageNeitherKillsASidecarsProgramNorHangsTheBoot(t *testing.T) {
 	withMachine(t, func(m *machine) {
 		m.install()
 		m.Host("h1").Run("muster agent drain --data-dir /var/lib/muster-agent")
-		m.prepareSidecar(sidecarWeb)
-		m.addUnit("web", m.sidecarUnit("Type=notify", "Type=notify\nTimeoutStartSec=10"))
+		m.addUnit("web", m.prepareSidecarWithoutAgent(sidecarWeb)+"TimeoutStartSec=10")
 		m.run("systemctl stop web")
 		for _, member := range m.Members() {
 			member.Stop()
@@ -156,8 +155,7 @@ func TestOtherTypesOfUnitDoNotWaitForTheSidecar(t *testing.T) {
 		// A user's unit of the same name must not be mistaken for the system's.
 		m.run("sed -i /NotifyAccess/d /etc/systemd/system/web.service; systemctl daemon-reload")
 		m.add("/etc/systemd/user/web.service", m.sidecarUnit("Type=notify", notifying, "User=www-data", ""))
-		m.run("systemctl start user@$(id -u www-data); chmod a+rX /etc/muster /etc/muster/registrar.env")
-		m.run("mkdir -p /var/www; chown www-data /var/www")
+		m.run("systemctl start user@$(id -u www-data)")
 		m.checkProgramDecidesReadiness("sudo -u www-data XDG_RUNTIME_DIR=/run/user/$(id -u www-data) systemctl --user")
 
 		m.addUnit("standby", m.sidecarUnit("Type=notify", "Type=exec", "http:/", "http:/absent"))

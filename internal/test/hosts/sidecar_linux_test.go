@@ -5,6 +5,8 @@ import (
 	"testing"
 )
 
+const sidecarGuide = "docs/guides/sidecar.md"
+
 // sidecarWeb is the guide's program. It does not notify systemd, survives SIGHUP and dies of SIGTERM.
 const sidecarWeb = `#!/bin/sh
 trap 'touch /srv/reloaded' HUP
@@ -13,15 +15,37 @@ while :; do sleep 0.1; done`
 
 // sidecarUnit returns the guide's unit, with pairs of old and new text replaced.
 func (m *machine) sidecarUnit(replace ...string) string {
-	return m.block("docs/guides/sidecar.md", "Run a service under systemd", 1, replace...)
+	return m.block(sidecarGuide, "Run a service under systemd", 1, replace...)
 }
 
-// prepareSidecar installs a script as the guide's program, with a page to serve and a token.
-func (m *machine) prepareSidecar(script string) {
+// installWeb installs a script as the guide's program, with a page to serve.
+func (m *machine) installWeb(script string) {
 	m.add("/srv/index.html", "backend")
 	m.add("/usr/bin/web", script)
 	m.run("chmod +x /usr/bin/web; chown www-data /srv")
-	m.add("/etc/muster/registrar.env", "MUSTER_ENROLL_TOKEN="+m.Ctl("token", "create", "--for", "agent"))
+}
+
+// prepareSidecar installs the guide's program and an agent, and makes the guide's grant.
+func (m *machine) prepareSidecar(script string) {
+	m.installWeb(script)
+	m.enrollAgent("")
+	m.Host("laptop").Run(m.block(sidecarGuide, "In a secure cluster", 1))
+}
+
+// prepareSidecarWithoutAgent installs the guide's program and a token, and returns the unit for them.
+func (m *machine) prepareSidecarWithoutAgent(script string) (unit string) {
+	m.installWeb(script)
+	token := m.Host("laptop").Run("{ " + m.block(sidecarGuide, "Without an agent", 1) + "} | grep ^muster1")
+	m.add("/etc/muster/registrar.env", "MUSTER_ENROLL_TOKEN="+token)
+	return m.sidecarUnit() + m.block(sidecarGuide, "Without an agent", 2)
+}
+
+// sidecarContainer imports an image, and returns the guide's command that runs it as a service.
+func (m *machine) sidecarContainer(name, port string) string {
+	m.run("mkdir -p image/bin; cp /usr/bin/muster image/bin")
+	m.importImages()
+	return m.block(sidecarGuide, "Run a service in a container", 1, "IMAGE", "busybox", "--name web", "--name "+name,
+		"/usr/bin/web --listen :8080", "httpd -f -p "+port, "8080", port)
 }
 
 func TestTheGuidesSidecarsDrainAndRestart(t *testing.T) {
@@ -47,8 +71,7 @@ func TestTheGuidesSidecarPassesOnItsWatchdogAndSocket(t *testing.T) {
 	withMachine(t, func(m *machine) {
 		m.install()
 		m.Host("h1").Run("muster agent drain --data-dir /var/lib/muster-agent")
-		m.prepareSidecar(watchedWeb)
-		unit := m.sidecarUnit()
+		unit := m.prepareSidecarWithoutAgent(watchedWeb)
 		m.checkSidecarWatchdog(unit)
 		m.checkSidecarSocket(unit)
 	})
@@ -107,11 +130,8 @@ func (m *machine) checkSidecarUnit() {
 }
 
 func (m *machine) checkSidecarContainer() {
-	m.run("mkdir -p image/bin; cp /usr/bin/muster image/bin")
-	m.importImages()
-	create := "export MUSTER_ENROLL_TOKEN=" + m.Ctl("token", "create", "--for", "agent") + "\n" +
-		m.block("docs/guides/sidecar.md", "Run a service in a container", 1,
-			"IMAGE", "busybox", "/usr/bin/web --listen :8080", "httpd -f -p 8080")
+	m.Ctl("host-group", "grant", "fleet", "--services", "web", "--unix-user", "4000")
+	create := m.sidecarContainer("web", "8080")
 
 	for _, start := range []string{create, "docker start web", "docker rm web; " + create} {
 		m.run(start)

@@ -9,8 +9,8 @@ func TestStoppingABusyWorkerLosesNothing(t *testing.T) {
 	withMachine(t, func(m *machine) {
 		m.install()
 		m.Ctl("role", "add", "jobs", "--for", "app", "--prefix", "jobs/")
-		m.Ctl("host-group", "grant", "fleet", "--local-role", "jobs")
-		m.enrollAgent("etcd-listen: 127.0.0.1:2379")
+		m.Ctl("host-group", "grant", "fleet", "--local-role", "jobs", "--unix-user", "root")
+		m.enrollAgent("")
 		const work = "; touch /tmp/started; sleep 3; echo $MUSTER_ITEM >> /srv/sent"
 		m.add("/srv/quits", "trap 'exit 0' TERM"+work)
 		m.add("/srv/finishes", "trap '' TERM"+work)

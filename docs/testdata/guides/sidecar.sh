@@ -15,9 +15,8 @@ if $secure; then
   resolves web
 
   # The unit runs with nothing but its own settings.
-  setting() { block ini "$2" | sed -n "s/^$1=//p"; }
-  start_unit() { env -i PATH="$PATH" "$@" $(setting ExecStart 1 | sed 's#/usr/bin/web#application#; s#/usr/bin/##') >> unit.log 2>&1 & }
-  start_unit
+  unit=$(block ini | sed -n 's#/usr/bin/web#application#; s#^ExecStart=/usr/bin/##p')
+  env -i PATH="$PATH" $unit > unit.log 2>&1 &
   resolves h1-web.web.default 10.0.0.11
   expect 'h1-web, PASSING' "$(block sh 2)"
   kill $!; wait $!
@@ -25,7 +24,8 @@ if $secure; then
 
   # With a token, it enrolls as another host.
   hostname h13
-  start_unit $(setting Environment 2) MUSTER_ENROLL_TOKEN="$(eval "$(block sh 4)" | grep ^muster1)"
+  token=$(eval "$(block sh 4)" | grep ^muster1)
+  env -i PATH="$PATH" MUSTER_ENROLL_TOKEN="$token" ${unit/ run / run --data-dir /var/lib/muster-registrar } > enrolled.log 2>&1 &
   resolves h13-web.web.default 10.0.0.11
   expect ok 'curl -s 10.0.0.11:8080'
 fi

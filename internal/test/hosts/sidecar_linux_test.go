@@ -37,7 +37,8 @@ func (m *machine) prepareSidecarWithoutAgent(script string) (unit string) {
 	m.installWeb(script)
 	token := m.Host("laptop").Run("{ " + m.block(sidecarGuide, "Without an agent", 1) + "} | grep ^muster1")
 	m.add("/etc/muster/registrar.env", "MUSTER_ENROLL_TOKEN="+token)
-	return m.sidecarUnit() + m.block(sidecarGuide, "Without an agent", 2)
+	unit = m.sidecarUnit("registrar run", "registrar run --data-dir /var/lib/muster-registrar")
+	return unit + m.block(sidecarGuide, "Without an agent", 2)
 }
 
 // sidecarContainer imports an image, and returns the guide's command that runs it as a service.

@@ -59,7 +59,7 @@ expect '^6$' 'curl -s localhost:8500/v1/kv/app/limit?raw'
 
 echo secret > /etc/muster/apps.password
 muster ctl user add apps:secret
-muster ctl user grant-role apps consul
+muster ctl user grant-role apps guide
 block yaml 2 > plain.yaml
 restart_agent --config plain.yaml
 expect '^true 200$' 'put 172.17.0.1:8500/v1/kv/app/limit 8'

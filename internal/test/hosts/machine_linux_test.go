@@ -73,7 +73,7 @@ func bootMachine(t *testing.T, p *cluster.Production, n int) *machine {
 	t.Cleanup(func() {
 		if t.Failed() && m.nspawn != nil {
 			journal, _ := m.try(`systemctl --failed
-				journalctl -n 120 -u 'muster*' -u web -u nginx -u '*.target' | cut -c1-260`)
+				journalctl -n 120 -u 'muster*' -u web -u dynamic -u nginx -u '*.target' | cut -c1-260`)
 			t.Log(journal)
 		}
 		m.kill()

@@ -37,6 +37,11 @@ func TestAServiceNeedsOnlyAGrantToItsUnixUser(t *testing.T) {
 	})
 }
 
+// curlSocket returns a command, up to the URL's path, that calls the agent's socket as a user.
+func curlSocket(user string) string {
+	return "sudo -u " + user + " curl -fsS --unix-socket " + localnode.SystemSocket + " localhost"
+}
+
 // checkPrintedGrant starts the guide's unit without a grant, and runs the command that it prints.
 func (m *machine) checkPrintedGrant() {
 	m.add("/etc/systemd/system/web.service", m.sidecarUnit())
@@ -64,8 +69,7 @@ func (m *machine) checkOtherUser() {
 
 	refused := func(unit, reason string) {
 		m.fails("sudo -u other muster ctl get web/password", reason)
-		m.fails("sudo -u other curl -fsS --unix-socket "+localnode.SystemSocket+
-			` -X PUT localhost/v1/agent/services/web -d '{"ports": {"http": 8080}}'`, "403")
+		m.fails(curlSocket("other")+`/v1/agent/services/web -X PUT -d '{"ports": {"http": 8080}}'`, "403")
 		m.run("systemd-run --uid other --unit " + unit + " muster registrar run --name web --id second --port 8080")
 		m.eventually("journalctl -u " + unit + " | grep -e '--services web --unix-user other'")
 		m.Host("laptop").Run(`test "$(muster ctl service show web | grep -c h3)" = 1`)
@@ -110,6 +114,7 @@ func (m *machine) checkRebootDuringOutage() {
 		m.run("systemctl is-active web; systemctl is-active dynamic")
 		m.eventually("for port in 8080 8081 8082; do curl -fsS localhost:$port; done")
 		m.eventually(allListed)
+		m.run("for path in version v1/services/web; do " + curlSocket("www-data") + "/$path; done")
 
 		for _, member := range m.Members() {
 			member.Launch()

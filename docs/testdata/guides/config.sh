@@ -1,7 +1,8 @@
 start_server
+if $secure; then muster ctl host-group grant fleet --role guide; fi
 start_enrolled_agent --etcd-listen 127.0.0.1:2379 --etcd-prefixes app/
 unset MUSTER_ENROLL_TOKEN
-eventually curl -f 127.0.0.1:2379/v3/kv/range -H 'Muster-Bytes: text' -d '{"key": "app/limits"}'
+if $secure; then eventually env -u MUSTERCTL_PROFILE muster ctl get app/limits; fi
 mkdir -p node_modules/muster-client
 cp "$docs"/../sdk/node/{muster.mjs,package.json} node_modules/muster-client
 cp "$docs/../sdk/python/muster.py" "$docs/../examples/publish/publish.sh" .

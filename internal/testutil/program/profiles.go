@@ -15,8 +15,8 @@ const (
 	hiddenConfig  = "MUSTERTEST_HIDDEN_CONFIG"
 )
 
-// StateEnv names the variable with which package daemonid moves the default data directories of the
-// agent, the registrar, links and backup runners into another directory.
+// StateEnv names the variable with which package statedir moves the default data directories of
+// daemons into another directory. It also hides the socket of the developer's agent.
 const StateEnv = "MUSTERTEST_STATE_DIR"
 
 // newStateDir returns an unused path for StateEnv. A daemon creates it if it has something to save.

@@ -48,7 +48,7 @@ func RunProgram(t *testing.T, env []string, stdin, path string, args ...string) 
 	defer cancel()
 	cmd := exec.CommandContext(ctx, path, args...)
 	cmd.Dir = t.TempDir()
-	cmd.Env = append([]string{"PATH=" + os.Getenv("PATH")}, env...)
+	cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), program.StateEnv + "=" + cmd.Dir}, env...)
 	cmd.Stdin = strings.NewReader(stdin)
 	cmd.SysProcAttr = program.WithParent()
 	cmd.WaitDelay = time.Second

@@ -60,17 +60,20 @@ func awaitCalls(t *testing.T, allowed bool, calls []localCall) {
 	}
 }
 
-// requirePresence checks that a local program's instance becomes suspect when it closes its request.
-func requirePresence(t *testing.T, h harness.EnrolledHost) {
-	instance := h.HTTP + "/v1/services/web/instances/held"
+// requirePresence checks that a local program's instance becomes suspect when it closes its request
+// on conn. That leads to the same listener as addr.
+func requirePresence(t *testing.T, addr string, conn net.Conn) {
+	defer conn.Close()
+	instance := addr + "/v1/services/web/instances/held"
 	_, grant := localCall{"PUT", instance, `{"endpoints": [{"addr": "10.0.0.9", "port": 80}], "ttl": 600}`}.try(t)
 	_, lease, _ := strings.Cut(grant, `"lease":"`)
 	lease, _, _ = strings.Cut(lease, `"`)
 
-	conn := harness.Must[net.Conn](t)(net.Dial("tcp", h.HTTP))
-	defer conn.Close()
-	_, port, _ := net.SplitHostPort(conn.LocalAddr().String())
-	fmt.Fprintf(conn, "GET /v1/leases/%s/presence?port=%s HTTP/1.1\r\nHost: localhost\r\n\r\n", lease, port)
+	var port int
+	if own, ok := conn.LocalAddr().(*net.TCPAddr); ok {
+		port = own.Port
+	}
+	fmt.Fprintf(conn, "GET /v1/leases/%s/presence?port=%d HTTP/1.1\r\nHost: localhost\r\n\r\n", lease, port)
 	r := harness.Must[*http.Response](t)(http.ReadResponse(bufio.NewReader(conn), nil))
 	line, _ := bufio.NewReader(r.Body).ReadString('\n')
 	if r.StatusCode != http.StatusOK {
@@ -81,7 +84,7 @@ func requirePresence(t *testing.T, h harness.EnrolledHost) {
 		_, answer := localCall{"GET", instance, ""}.try(t)
 		return strings.Contains(answer, "SUSPECT")
 	})
-	requireCalls(t, "revoking", true, []localCall{{"DELETE", h.HTTP + "/v1/leases/" + lease, ""}})
+	requireCalls(t, "revoking", true, []localCall{{"DELETE", addr + "/v1/leases/" + lease, ""}})
 }
 
 // cachedReads returns, for each port, a read that the agent can serve during an outage.
@@ -142,7 +145,7 @@ func TestLocalProgramsHaveTheLocalRolesAndNoMore(t *testing.T) {
 			},
 		})
 	}
-	requirePresence(t, h)
+	requirePresence(t, h.HTTP, harness.Must[net.Conn](t)(net.Dial("tcp", h.HTTP)))
 	requireCalls(t, "for another host", false, []localCall{
 		{
 			"PUT", h.HTTP + "/v1/services/web/instances/d",

@@ -3,6 +3,7 @@ package agent
 import (
 	"io"
 	"net"
+	"net/http"
 	"os/user"
 	"slices"
 	"strings"
@@ -92,7 +93,19 @@ func TestEveryRouteOfTheSocketObeysTheGrant(t *testing.T) {
 	x.requireConfined(t, socket)
 
 	x.Run(t, "auth disable")
-	awaitCalls(t, false, withoutConsul(writes(socket, "app")))
+	// The members refuse the calls until the agent knows. It then closes the open connections.
+	harness.Eventually(t, "the agent has closed its socket", func() bool {
+		r, err := http.Post("http://"+socket.HTTP+"/v1/queues/app%2Fjobs/items", "", strings.NewReader("job"))
+		if err != nil {
+			return false
+		}
+		defer r.Body.Close()
+		answer, _ := io.ReadAll(r.Body)
+		if r.StatusCode < 300 {
+			t.Fatalf("the socket has served a write: %s", answer)
+		}
+		return strings.Contains(string(answer), "socket is closed")
+	})
 	requireOnlyRefusals(t, socket.HTTP, routes, "authentication disabled")
 
 	// The TCP ports must not lend the host's certificate either.
@@ -125,7 +138,7 @@ func TestAUnixUserGainsNothingFromOtherListeners(t *testing.T) {
 	harness.WantText(t, c.Ctl(t, "explain", "key", "own/k"), "by local:h1:"+must.Get(user.Current()).Username)
 	requireCalls(t, "with the agent's role", false, withoutConsul(secretReads(socket)))
 	requireCalls(t, "through a proxy", false, own, "X-Forwarded-For", "10.0.0.9")
-	requirePresence(t, socket)
+	requirePresence(t, socket.HTTP, must.Get(systemd.Dial(localnode.SocketOf(h.Path("agent")))))
 
 	// A TCP port gives everyone the local roles, so a program that leaves it keeps them.
 	cached := withoutConsul(cachedReads(socket))

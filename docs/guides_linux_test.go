@@ -38,7 +38,8 @@ func preparation(t *testing.T, page string) (commands string) {
 	}
 
 	if m := neededRole.FindSubmatch(text); m != nil {
-		commands += fmt.Sprintf("muster ctl role add guide %s\nmuster ctl host-group grant fleet --local-role guide", m[2])
+		commands += fmt.Sprintf("muster ctl role add guide %s\n", m[2])
+		commands += "muster ctl host-group grant fleet --local-role guide"
 		if len(m[1]) == 0 {
 			commands += " --unix-user anne"
 		}

@@ -24,7 +24,7 @@ const APIName = "api"
 
 const sweepEvery = 5 * time.Second
 
-// APIConfig configures an API. All fields but Restores are required.
+// APIConfig configures an API. All fields but Restores and Withdrawn are required.
 type APIConfig struct {
 	Registrar *registrar.Registrar
 	Logger    *slog.Logger
@@ -36,6 +36,9 @@ type APIConfig struct {
 	MayRead, MayWrite func(ctx context.Context, key string) error
 	// Restores, if set, reports whether the saved services that a user has registered still apply.
 	Restores func(user string) bool
+	// Withdrawn, if set, reports whether a user is known to have lost the permission to write a key.
+	// The API then removes the service that this user has registered there.
+	Withdrawn func(ctx context.Context, user, key string) bool
 }
 
 // API serves the routes below /v1/agent/services, through which clients register services. The
@@ -140,11 +143,39 @@ func (a *API) Run(ctx context.Context) error {
 		if err := a.change(a.dropLapsed); err != nil {
 			a.cfg.Logger.Warn("cannot remove services that stayed critical", "error", err)
 		}
+		if err := a.dropWithdrawn(ctx); err != nil {
+			a.cfg.Logger.Warn("cannot remove a service whose grant was withdrawn", "error", err)
+		}
 		if a.incomplete() {
 			_ = a.restore() // the method Problems reports any errors
 		}
 	}
 	return nil
+}
+
+// dropWithdrawn removes the services that their users may no longer register. Those users could not
+// remove them, and they would get traffic for as long as the host may register their services.
+func (a *API) dropWithdrawn(ctx context.Context) (err error) {
+	if a.cfg.Withdrawn == nil {
+		return nil
+	}
+	a.mu.Lock()
+	current := a.mu.entries // a change replaces the map
+	a.mu.Unlock()
+
+	for id, e := range current {
+		if !a.cfg.Withdrawn(ctx, e.user, e.ref.InstanceKey()) {
+			continue
+		}
+		a.cfg.Logger.Info("removing a service that its user may no longer register", "id", id, "user", e.user)
+		err = errors.Join(err, a.change(func(entries map[string]entry) error {
+			if entries[id].user == e.user {
+				delete(entries, id)
+			}
+			return nil
+		}))
+	}
+	return err
 }
 
 func (a *API) incomplete() bool {

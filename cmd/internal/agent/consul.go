@@ -123,7 +123,7 @@ func (p *consulPart) start(ctx context.Context, a *agent) error {
 		if p.remote.usesTLS(address) {
 			config = secure
 		}
-		a.serveHTTPS(ctx, l, config, identified{api, func(q *http.Request) context.Context {
+		a.serveHTTPS(ctx, a.guardLending(l), config, identified{api, func(q *http.Request) context.Context {
 			return identify(q, cmp.Or(q.URL.Query().Get("token"), q.Header.Get("X-Consul-Token")))
 		}})
 	}

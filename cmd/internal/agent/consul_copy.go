@@ -52,7 +52,7 @@ func (a *agent) mayReadOrCopy(ctx context.Context, prefix string) error {
 
 func (a *agent) mayRegisterOrCopy(ctx context.Context, key string) error {
 	if isCopy(ctx) {
-		return a.hostMayRegister(key)
+		return a.hostMayRegister(ctx, key)
 	}
 	return a.mayRegister(ctx, key)
 }

@@ -54,8 +54,9 @@ func (p *etcdPart) flagNames() (listen, prefix string) {
 
 func (p *etcdPart) validate(c *settings) error {
 	listen, prefix := p.flagNames()
+	needsAddress := p.tls.Used() || (len(p.prefixes) > 0 && c.enroll.stored == nil) // which has the socket
 	switch {
-	case len(p.listen) == 0 && (p.asGRPCProxy || len(p.prefixes) > 0 || p.tls.Used()):
+	case len(p.listen) == 0 && (p.asGRPCProxy || needsAddress):
 		return fmt.Errorf("the etcd endpoint is configured but has no listen address: add --%s 127.0.0.1:23790", listen)
 	case p.tls.CA != "" && p.tls.Cert == "" && !p.tls.Auto:
 		return fmt.Errorf("--%[1]strusted-ca-file needs TLS: specify --%[1]scert-file and --%[1]skey-file", prefix)
@@ -126,7 +127,7 @@ func (p *etcdPart) start(ctx context.Context, a *agent) error {
 	}
 	a.onStop(func() error { proxy.Close(); return nil })
 	a.etcd = proxy
-	if len(p.listen) == 0 {
+	if len(p.listen)+len(p.prefixes) == 0 {
 		return nil
 	}
 	a.report(func() partStatus {

@@ -59,7 +59,7 @@ func (p *httpPart) start(ctx context.Context, a *agent) error {
 		if err != nil {
 			return err
 		}
-		a.serveHTTP(ctx, endWatchingListener{l}, a.withoutLending())
+		a.serveHTTP(ctx, a.guardLending(endWatchingListener{l}), a.withoutLending())
 	}
 	return api.Mount(a.router.Mount)
 }

@@ -68,6 +68,28 @@ func isLookup(q *http.Request, lookups []string) bool {
 	return slices.ContainsFunc(lookups, func(prefix string) bool { return strings.HasPrefix(clean, prefix) })
 }
 
+// guardLending wraps a listener so that its TCP connections close when authentication is disabled.
+// checkLending cannot end a stream.
+func (a *agent) guardLending(l net.Listener) net.Listener {
+	if a.lendingRefusal() == nil || l.Addr().Network() != "tcp" {
+		return l
+	}
+	return guardedListener{l, a.callers.AuthState}
+}
+
+type guardedListener struct {
+	net.Listener
+	state func() access.AuthState
+}
+
+func (l guardedListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return access.Guard(c, l.state), nil
+}
+
 // withoutLending returns a.router with the check of checkLending.
 func (a *agent) withoutLending() http.Handler {
 	return budgeted{http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/musterhq/muster/cmd/internal/agent/authcache"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/registrar"
@@ -19,15 +20,16 @@ func (a *agent) mayRegister(ctx context.Context, key string) error {
 	if err := a.callers.MayWrite(ctx, key); err != nil {
 		return err
 	}
-	return a.hostMayRegister(key)
+	return a.hostMayRegister(ctx, key)
 }
 
-func (a *agent) hostMayRegister(key string) error {
+func (a *agent) hostMayRegister(ctx context.Context, key string) error {
 	if a.identity == nil {
 		return nil
 	}
 	rights := a.identity.Rights()
 	host := keyspace.Host{Node: a.identity.Name(), Services: rights.Services, Group: rights.Group}
+	host.UnixUser = authcache.UnixUserOf(ctx)
 	err := host.CheckKey([]byte(key))
 	if err == nil || slices.ContainsFunc(a.registrar.Services(), func(s registrar.Service) bool {
 		return key == s.Instance.Ref().InstanceKey() || key == s.Instance.Ref().HealthKey()

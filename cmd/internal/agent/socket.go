@@ -7,14 +7,17 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
+	"net/http"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/cmd/internal/agent/etcdproxy"
 	"github.com/musterhq/muster/cmd/internal/agent/unixuser"
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/client/localnode"
 )
 
@@ -77,13 +80,35 @@ func (*socketPart) start(ctx context.Context, a *agent) error {
 		return nil
 	}
 	serve, requests := a.etcd.ServeSocket(unixuser.Listen(a.socket, a.log))
-	a.serveHTTP(ctx, requests, budgeted{a.etcd.SocketHandler(a.router)})
+	a.serveHTTP(ctx, requests, budgeted{a.etcd.SocketHandler(http.HandlerFunc(a.serveSocketAPI))})
+	a.report(func() partStatus {
+		s := partStatus{Name: socketPartName, Summary: "open"}
+		if a.isAuthDisabled() {
+			s.Summary = "closed"
+			if len(a.identity.Rights().UnixUsers) > 0 {
+				s.addProblem(false, "%v", etcdproxy.ErrSocketClosed)
+			}
+		}
+		return s
+	})
 	a.serving = append(a.serving, func() {
 		serve()
 		// From the first moment of the stop, connections wait for the next process.
 		a.onStop(func() error { a.socket.Close(); return nil })
 	})
 	return nil
+}
+
+// serveSocketAPI serves the HTTP API to a user with a grant.
+func (a *agent) serveSocketAPI(w http.ResponseWriter, q *http.Request) {
+	// A service that the agent keeps must have a Unix user, so that it ends with that user's grant.
+	registers := q.Method == http.MethodPut && strings.HasPrefix(q.URL.Path, "/v1/agent/services/")
+	if registers && !a.callers.IsLocal(httpx.CredentialsOf(q).Token) {
+		httpx.WriteError(w, q, http.StatusForbidden,
+			"on the agent's socket, only a Unix user can leave a service with the agent: omit the credentials")
+		return
+	}
+	a.router.ServeHTTP(w, q)
 }
 
 // nodeAddr returns the address of the agent's own instances, or "" while it is unknown. It is safe

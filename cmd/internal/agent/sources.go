@@ -267,6 +267,7 @@ func (p *serviceAPIPart) start(ctx context.Context, a *agent) error {
 			programs, _ := enroll.ParseLocalUser(user)
 			return hasPort || programs.UnixUser != ""
 		},
+		Withdrawn: a.callers.IsWithdrawn,
 	})
 	if err != nil {
 		return err

@@ -1,6 +1,6 @@
 start_server
 if $secure; then muster ctl host-group grant fleet --role guide; fi
-start_enrolled_agent --etcd-listen 127.0.0.1:2379 --etcd-prefixes app/
+start_enrolled_agent --metrics-listen 127.0.0.1:9102 --etcd-prefixes app/
 unset MUSTER_ENROLL_TOKEN
 if $secure; then eventually env -u MUSTERCTL_PROFILE muster ctl get app/limits; fi
 mkdir -p node_modules/muster-client
@@ -13,7 +13,7 @@ grep -F "$(block go)" "$docs/../examples/publish/main.go" || exit
 # The agent has a copy of the setting, with which a reader starts during an outage.
 if $secure; then
   grep -F 'etcd-prefixes: [app/]' "$docs/guides/config.md" || exit
-  expect 'copy_age_seconds.prefix="app/". 0' 'curl -s 127.0.0.1:2379/metrics'
+  expect 'copy_age_seconds.prefix="app/". 0' 'curl -s 127.0.0.1:9102/metrics'
   if muster agent status --data-dir agent | grep 'may not read'; then exit 1; fi
 fi
 #: background python3 shop.py

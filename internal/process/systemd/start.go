@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/procfs"
+
 	"github.com/musterhq/muster/internal/base/clip"
 	"github.com/musterhq/muster/internal/base/retry"
 )
@@ -18,6 +20,9 @@ const ExitConfig = 78
 
 // bootPatience is how long a process that waits for its cluster may hold up the boot.
 const bootPatience = 5 * time.Second
+
+// longestBoot is how long the host counts as booting for a process that cannot ask systemd.
+const longestBoot = 5 * time.Minute
 
 // maxStatus limits the bytes of a status text.
 const maxStatus = 1000
@@ -33,7 +38,21 @@ func Booting(ctx context.Context) bool {
 		return false
 	}
 	state := query(ctx, "is-system-running")
+	if state == "unknown\n" { // dbus-daemon refuses the users of DynamicUser=
+		return startedAt(os.Getpid())-startedAt(1) < longestBoot
+	}
 	return state == "starting\n" || state == "initializing\n"
+}
+
+// startedAt returns how long after the kernel a process started, or 0 if that is hidden.
+func startedAt(pid int) time.Duration {
+	const tick = 10 * time.Millisecond
+	p, err := procfs.NewProc(pid)
+	if err != nil {
+		return 0
+	}
+	stat, _ := p.Stat() // zero on failure
+	return time.Duration(stat.Starttime) * tick
 }
 
 // ShuttingDown reports whether systemd is shutting the host down or rebooting it.

@@ -1,12 +1,16 @@
 package authcache
 
 import (
+	"context"
+	"errors"
+
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/cmd/internal/agent/unixuser"
 	"github.com/musterhq/muster/internal/client/localnode"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/sdk"
 )
 
 // UnixToken returns the token for a caller on the agent's socket. If its user has no grant, it
@@ -29,6 +33,30 @@ func (c *Callers) UnixToken(user *unixuser.User) (string, error) {
 		}
 	}
 	return c.keepLoggedIn(c.unixCaller(name)), nil
+}
+
+// IsWithdrawn reports whether user is one of this host's Unix users, and the cluster has decided that
+// it may not write a key.
+func (c *Callers) IsWithdrawn(ctx context.Context, user, key string) bool {
+	programs, _ := enroll.ParseLocalUser(user)
+	if programs.UnixUser == "" || c.cfg.Local == nil {
+		return false
+	}
+
+	err := c.Check(ctx, c.unixCaller(programs.UnixUser), Question{Key: key, Write: true})
+	if errors.Is(err, sdk.ErrUnauthenticated) { // also the result of a race with any change of roles
+		return c.cfg.Local.Rights().UnixUser(programs.UnixUser) == nil
+	}
+	return errors.Is(err, sdk.ErrPermissionDenied)
+}
+
+// UnixUserOf returns the Unix user as which a context's caller acts, or "".
+func UnixUserOf(ctx context.Context) string {
+	if cl := CallerOf(ctx); cl != nil {
+		programs, _ := enroll.ParseLocalUser(cl.localUser)
+		return programs.UnixUser
+	}
+	return ""
 }
 
 func (c *Cache) programsOf(unixUser string) enroll.Local {

@@ -39,7 +39,7 @@ func (p *Proxy) handle(_ any, s grpc.ServerStream) error {
 	s = c.call
 	// A health check is public, except on the socket, where its success tells a client to stay.
 	isHealth := strings.HasPrefix(method, "/grpc.health.v1.Health/")
-	if c.withoutAuth != nil && (!isHealth || errors.Is(c.withoutAuth, errSocketClosed)) {
+	if c.withoutAuth != nil && (!isHealth || errors.Is(c.withoutAuth, ErrSocketClosed)) {
 		if err := p.admitCall(s.Context(), method, c.withoutAuth); err != nil {
 			return err
 		}

@@ -24,7 +24,7 @@ func (port Port) refusalWithoutAuth(from clientAddr) error {
 	certified := from.tls != nil && len(from.tls.ConnectionState().VerifiedChains) > 0
 	switch {
 	case from.user != nil:
-		return errSocketClosed
+		return ErrSocketClosed
 	case certified || port.AllowInsecure || from.called.Network() == "unix":
 		return nil
 	case access.IsRemote(from.conn):

@@ -21,7 +21,8 @@ import (
 // On the agent's socket, each call needs a grant for the Unix user that has opened the connection.
 // A call without credentials then acts as that user.
 
-var errSocketClosed = errors.New("the agent's socket is closed, because the cluster has authentication " +
+// ErrSocketClosed is the refusal of every user while authentication is disabled.
+var ErrSocketClosed = errors.New("the agent's socket is closed, because the cluster has authentication " +
 	"disabled: run 'muster ctl auth enable'")
 
 // serviceHeader names the service that an HTTP client wants to register, for the refusal.

@@ -150,11 +150,14 @@ func TestAUnixUserGainsNothingFromOtherListeners(t *testing.T) {
 	c.Launch(t, m)
 	m.AwaitReady(t)
 
+	startProtected := func(flags ...string) {
+		args := append([]string{"agent", "--config=agent.yaml", "--data-dir=agent", "--dns-listen="}, flags...)
+		h.Process = harness.Start(t, program.NewOutput(), h.Dir, nil, harness.Muster, args...)
+		h.Await(t, harness.WaitTimeout, "agent is ready")
+	}
 	h.Stop(t)
-	h.Process = harness.Start(t, program.NewOutput(), h.Dir, nil, harness.Muster, "agent", "--config=agent.yaml",
-		"--data-dir=agent", "--dns-listen=", "--etcd-listen=unix:etcd.sock", "--http-listen=unix:http.sock",
+	startProtected("--etcd-listen=unix:etcd.sock", "--http-listen=unix:http.sock",
 		"--default-user=other", "--default-password-file", harness.WriteFile(t, "password", "secret"))
-	h.Await(t, harness.WaitTimeout, "agent is ready")
 	awaitCalls(t, true, own)
 	requireCalls(t, "with the roles of a protected socket", false, withoutConsul(writes(socket, "shop")))
 	for _, headers := range [][]string{
@@ -166,6 +169,15 @@ func TestAUnixUserGainsNothingFromOtherListeners(t *testing.T) {
 		requireCalls(t, "as the default user", false, withoutConsul(writes(socket, "other")), headers...)
 	}
 
+	// A service that the agent keeps for a user outlasts a restart, but not the user's grant.
+	register := []localCall{{"PUT", socket.HTTP + "/v1/agent/services/kept", `{"name": "web", "ports": {"http": 80}}`}}
+	requireCalls(t, "with a password", false, register, "Authorization", "Basic b3RoZXI6c2VjcmV0")
+	requireCalls(t, "registering", true, register)
+	h.Stop(t)
+	startProtected()
+	isListed := func() bool { return strings.Contains(c.Ctl(t, "service", "show", "web"), "kept") }
+	harness.Eventually(t, "the service is listed", isListed)
 	c.Run(t, "host-group withdraw shop"+unixUserFlag())
 	requireCalls(t, "after the withdrawal", false, own)
+	harness.Eventually(t, "the service has left", func() bool { return !isListed() })
 }

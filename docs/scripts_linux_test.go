@@ -20,7 +20,7 @@ func TestThePythonAndNodeProgramsRunThroughTheAgent(t *testing.T) {
 	cluster.WithProduction(t, func(p *cluster.Production) {
 		const page = "guides/python-node.md"
 		h2 := p.Host("h2")
-		p.Host("laptop").Run(preparation(t, page))
+		p.Host("laptop").Run(preparation(t, page) + " --services web")
 		h2.Run(nameUser("anne"))
 		h2.Await("muster ctl get app/limit")
 

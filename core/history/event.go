@@ -28,6 +28,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/base/clip"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 // A Kind is a class of events.
@@ -112,8 +113,9 @@ const (
 	maxNames = 500
 )
 
-// bounded returns e within the limits.
+// bounded returns e within the limits, and with the name under which people see its user.
 func (e Event) bounded() Event {
+	e.User = enroll.ShownUser(e.User)
 	e.Time, e.Detail, e.User = e.Time.UTC(), clip.After(e.Detail, maxText), clip.After(e.User, maxName)
 	e.Services, e.Hosts = e.Services[:min(len(e.Services), maxNames)], e.Hosts[:min(len(e.Hosts), maxNames)]
 	if len(e.Key) > maxText {

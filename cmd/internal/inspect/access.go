@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/internal/base/interval"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 type identity struct {
@@ -43,7 +44,10 @@ func (a *API) whoami(ctx context.Context, _ *query) (any, error) {
 		// An open console polls this route, and a load balancer may move it to any other member.
 		a.member.ShareLogin(token)
 	}
-	me := identity{UsersOn: v.Auth.Enabled, User: user, Root: v.Auth.CheckAdmin(user) == nil, Roles: append([]string{}, v.Auth.User(user).GetRoles()...)}
+	me := identity{
+		UsersOn: v.Auth.Enabled, User: enroll.ShownUser(user), Root: v.Auth.CheckAdmin(user) == nil,
+		Roles: append([]string{}, v.Auth.User(user).GetRoles()...),
+	}
 	if user != "" || !me.UsersOn {
 		me.Member = explain.MemberName(v.Members, a.node.ID())
 	}

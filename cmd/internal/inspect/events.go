@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/core/history"
 	"github.com/musterhq/muster/internal/base/moment"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
+	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 )
 
@@ -34,7 +35,7 @@ func (a *API) events(ctx context.Context, q *query) (any, error) {
 		return nil, q.err
 	}
 	list := Events{Stale: !a.catchUp(ctx)}
-	v, caller := a.node.View(), access.From(ctx).User
+	v, caller := a.node.View(), enroll.ShownUser(access.From(ctx).User)
 	permit, err := a.member.Permit(ctx, v)
 	if err != nil {
 		return nil, newError(http.StatusUnauthorized, "login")

@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/watch"
+	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/limit/budget"
 	"github.com/musterhq/muster/internal/protocol/relayed"
 )
@@ -38,7 +39,7 @@ func (l *limits) clientOf(ctx context.Context, vital bool) budget.Client {
 	ended, cancel := context.WithCancel(ctx)
 	cancel()
 	if entered, err := l.guard.authorizeFor(ended, access.Keys); err == nil {
-		c.User = access.From(entered).User
+		c.User = enroll.ShownUser(access.From(entered).User)
 	}
 	return c
 }
@@ -90,7 +91,7 @@ func (s *Server) HoldRequest(q *http.Request, route string) (release func(), err
 		route, probe = route+" stream", false
 	}
 	c := budget.Client{
-		User: access.From(q.Context()).User, Host: hostOf(q.RemoteAddr), Program: q.UserAgent(),
+		User: enroll.ShownUser(access.From(q.Context()).User), Host: hostOf(q.RemoteAddr), Program: q.UserAgent(),
 		Route: q.Method + route, Conn: cmp.Or(path, "/"), Vital: isProbe(path) || isRenewal(path), Probe: probe,
 	}
 	tab := s.limits.others.Open(budget.NewAllowance(0), func() string { return budget.Unbounded }).For(c)

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/reqstats"
 	"github.com/musterhq/muster/core/watch"
+	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/protocol/musterpb"
 )
 
@@ -53,7 +54,7 @@ func (g *guard) client(ctx context.Context) (user, address string) {
 		user = s.caller.User
 		s.mu.Unlock()
 	}
-	return user, g.carrier.journalAddress(ctx)
+	return enroll.ShownUser(user), g.carrier.journalAddress(ctx)
 }
 
 func (g *guard) count(ctx context.Context, key []byte, c reqstats.Counts) {

@@ -101,3 +101,12 @@ func ParseLocalUser(user string) (l Local, ok bool) {
 	l.UnixUser, l.Shared = strings.CutSuffix(rest, sharedSuffix)
 	return l, !hasUser || IsUnixName(l.UnixUser)
 }
+
+// ShownUser returns the name under which people see a user. It omits [Local.Shared], which only
+// authorization needs.
+func ShownUser(user string) string {
+	if l, ok := ParseLocalUser(user); ok && l.Shared {
+		return strings.TrimSuffix(user, sharedSuffix)
+	}
+	return user
+}

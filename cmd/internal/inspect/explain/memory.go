@@ -6,6 +6,7 @@ import (
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/internal/diagnosis/phrase"
+	"github.com/musterhq/muster/internal/identity/enroll"
 )
 
 // A Memory holds the merged content of all members' journals, as seen by one user.
@@ -47,8 +48,8 @@ func (m *Memory) Writer(rev int64) *Writer {
 	if !ok {
 		return nil
 	}
-	by := &Writer{Time: w.Time, How: w.How.String(), User: w.User, Member: m.Name(w.Member)}
-	if m.Root || w.User == m.Reader {
+	by := &Writer{Time: w.Time, How: w.How.String(), User: enroll.ShownUser(w.User), Member: m.Name(w.Member)}
+	if m.Root || by.User == enroll.ShownUser(m.Reader) {
 		by.Address = w.Address
 	}
 	return by

@@ -135,8 +135,10 @@ func TestAUnixUserGainsNothingFromOtherListeners(t *testing.T) {
 		"host-group grant shop --services web --local-role own"+unixUserFlag())
 	own := withoutConsul(writes(socket, "own"))
 	awaitCalls(t, true, own)
-	harness.WantText(t, c.Ctl(t, "explain", "key", "own/k"), "by local:h1:"+must.Get(user.Current()).Username)
+	name := "local:h1:" + must.Get(user.Current()).Username
+	harness.WantText(t, c.Ctl(t, "explain", "key", "own/k"), "by "+name+"@")
 	requireCalls(t, "with the agent's role", false, withoutConsul(secretReads(socket)))
+	c.AwaitOutput(t, func(out string) bool { return strings.Contains(out, "refused") }, "history", "--by", name)
 	requireCalls(t, "through a proxy", false, own, "X-Forwarded-For", "10.0.0.9")
 	requirePresence(t, socket.HTTP, must.Get(systemd.Dial(localnode.SocketOf(h.Path("agent")))))
 

@@ -127,6 +127,9 @@ func (e *Error) Error() string {
 	if e.subject != "" {
 		b.WriteString(" (" + e.subject + ")")
 	}
+	if remedy := relayed.Remedy(e); remedy != "" {
+		b.WriteString(": " + remedy)
+	}
 	return b.String()
 }
 

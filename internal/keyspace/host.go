@@ -240,3 +240,9 @@ func serviceName(service string) string {
 	}
 	return svc + "." + ns
 }
+
+// AdviseRole returns the commands that let the Unix user read and write more keys.
+func (h *Host) AdviseRole() string {
+	return fmt.Sprintf("to give %s on %s the keys below PREFIX/, run %s and %s", h.UnixUser, h.Node,
+		termescape.Command("muster ctl role add NAME --for app --prefix PREFIX/"), h.adviseGrant("--local-role NAME"))
+}

@@ -217,7 +217,8 @@ func explain(err error) error {
 		return httpx.Errorf(code, "not authenticated: %s",
 			cmp.Or(relayed.Admission(err), "send a user's name and password, or a valid token"))
 	case http.StatusForbidden:
-		return httpx.Errorf(code, "permission denied: grant it with muster ctl role grant-permission ROLE readwrite NAME --prefix")
+		return httpx.Errorf(code, "%s", cmp.Or(httpstatus.ReasonedDenial(err),
+			"permission denied: grant it with muster ctl role grant-permission ROLE readwrite NAME --prefix"))
 	case http.StatusNotFound:
 		return errNotHeld
 	default:

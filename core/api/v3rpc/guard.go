@@ -164,7 +164,7 @@ func (g *guard) hot(full string, serve hotHandler) (grpc.MethodHandler, error) {
 		}
 		g.finish(ctx, m, start, err)
 		if err != nil {
-			return nil, err
+			return nil, g.addRemedy(ctx, m, err)
 		}
 		return reply, nil
 	}, nil
@@ -227,7 +227,7 @@ func (g *guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, 
 		g.count(ctx, key, c)
 	}
 	g.finish(ctx, m, start, err)
-	return reply, err
+	return reply, g.addRemedy(ctx, m, err)
 }
 
 func (g *guard) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
@@ -271,7 +271,8 @@ func (g *guard) serveStream(srv any, ss grpc.ServerStream, m *method, handler gr
 		return err
 	}
 	defer remove()
-	return handler(srv, &guardedStream{ServerStream: ss, ctx: causeContext{ctx}, method: m, guard: g, auth: caller})
+	err = handler(srv, &guardedStream{ServerStream: ss, ctx: causeContext{ctx}, method: m, guard: g, auth: caller})
+	return g.addRemedy(ctx, m, err)
 }
 
 // internalKey marks the context of a stream that this process opened for itself.

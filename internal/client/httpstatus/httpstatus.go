@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/httpx"
 	"github.com/musterhq/muster/internal/limit/budget"
+	"github.com/musterhq/muster/internal/protocol/relayed"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -69,8 +70,11 @@ func Of(err error, own ...Rule) int {
 }
 
 // ReasonedDenial returns the member's message if it explains a permission error, and otherwise "".
-// Members explain the refusals of an enrolled agent, which no grant would help.
+// Members explain the refusals of an enrolled agent or a Unix user, which need more than a role.
 func ReasonedDenial(err error) string {
+	if remedy := relayed.Remedy(err); remedy != "" {
+		return "permission denied: " + remedy
+	}
 	var s interface{ GRPCStatus() *status.Status }
 	if errors.As(err, &s) && strings.HasPrefix(s.GRPCStatus().Message(), "etcdserver: permission denied: ") {
 		return strings.TrimPrefix(s.GRPCStatus().Message(), "etcdserver: ")

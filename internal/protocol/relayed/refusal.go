@@ -20,9 +20,26 @@ func Unadmitted(admission string) error {
 }
 
 // Admission returns the text that was passed to [Unadmitted], or "" if err has another cause.
-func Admission(err error) string {
+func Admission(err error) string { return detailOf(err, rpctypes.ErrUserEmpty) }
+
+// Denial returns etcd's "permission denied" with a remedy. The remedy is a detail of the status,
+// because etcd's clients recognize the error by its message.
+func Denial(remedy string) error {
+	// WithDetails fails only if the remedy is not valid UTF-8.
+	s, err := status.Convert(rpctypes.ErrGRPCPermissionDenied).WithDetails(wrapperspb.String(remedy))
+	if err != nil {
+		return rpctypes.ErrGRPCPermissionDenied
+	}
+	return s.Err()
+}
+
+// Remedy returns the remedy in an error from [Denial], and "" for any other error.
+func Remedy(err error) string { return detailOf(err, rpctypes.ErrPermissionDenied) }
+
+// detailOf returns the text that is attached to the status of err, if that has the message of kind.
+func detailOf(err, kind error) string {
 	var failure interface{ GRPCStatus() *status.Status }
-	if !errors.As(err, &failure) || failure.GRPCStatus().Message() != rpctypes.ErrUserEmpty.Error() {
+	if !errors.As(err, &failure) || failure.GRPCStatus().Message() != kind.Error() {
 		return ""
 	}
 	for _, detail := range failure.GRPCStatus().Details() {

@@ -42,5 +42,6 @@ func agentRefusal(r *localnode.Refusal) error {
 	return &failure{code: exitError, text: r.Error(), cause: r, hint: hint}
 }
 
+// adviceUnixRole is for the denials that carry no remedy, such as that of a watch.
 const adviceUnixRole = "the command used this host's agent, and the grant of its Unix user lacks this permission; " +
 	"add a role with 'muster ctl host-group grant GROUP --local-role ROLE --unix-user USER', or use a --profile"

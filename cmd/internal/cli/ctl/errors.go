@@ -117,6 +117,9 @@ func report(cmd *cobra.Command, g *globals, err error) error {
 		// Etcdctl logs in while connecting, so it reports a failed login with this code.
 		code = exitConnection
 	}
+	if hint == "" {
+		hint = termescape.Text(relayed.Remedy(err))
+	}
 	if hint == "" && errors.Is(err, sdk.ErrUnauthenticated) {
 		hint = g.grantAdvice()
 	}

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -19,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/internal/testutil/slot"
+	"github.com/musterhq/muster/sdk"
 )
 
 // viaSocket returns h with one TCP address for the HTTP API and etcd's, from which all bytes are
@@ -139,6 +141,7 @@ func TestAUnixUserGainsNothingFromOtherListeners(t *testing.T) {
 	harness.WantText(t, c.Ctl(t, "explain", "key", "own/k"), "by "+name+"@")
 	requireCalls(t, "with the agent's role", false, withoutConsul(secretReads(socket)))
 	c.AwaitOutput(t, func(out string) bool { return strings.Contains(out, "refused") }, "history", "--by", name)
+	requireRemedies(t, h)
 	requireCalls(t, "through a proxy", false, own, "X-Forwarded-For", "10.0.0.9")
 	requirePresence(t, socket.HTTP, must.Get(systemd.Dial(localnode.SocketOf(h.Path("agent")))))
 
@@ -170,4 +173,23 @@ func TestAUnixUserGainsNothingFromOtherListeners(t *testing.T) {
 
 	c.Run(t, "host-group withdraw shop"+unixUserFlag())
 	requireCalls(t, "after the withdrawal", false, own)
+}
+
+// requireRemedies checks that a Unix user with a grant learns how to get the keys below other/.
+func requireRemedies(t *testing.T, h harness.EnrolledHost) {
+	t.Helper()
+	remedy := "--for app --prefix PREFIX/' and 'muster ctl host-group grant shop --local-role NAME" + unixUserFlag()
+	for _, path := range []string{"/v1/queues/other%2Fjobs/items", "/v1/locks/other%2Fl?wait=0"} {
+		_, answer := localCall{"POST", viaSocket(t, h).HTTP + path, ""}.try(t)
+		harness.WantText(t, answer, remedy)
+	}
+
+	endpoint := "unix://" + localnode.SocketOf(h.Path("agent"))
+	r := harness.RunProgram(t, nil, "", harness.Muster, "ctl", "--endpoints", endpoint, "put", "other/k", "v")
+	harness.WantText(t, r.Stderr, "Error: etcdserver: permission denied\n", remedy)
+
+	client := must.Get(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{endpoint}}))
+	defer client.Close()
+	_, err := client.Get(harness.Within(t, harness.WaitTimeout), "other/k")
+	harness.WantText(t, fmt.Sprint(err), remedy)
 }

@@ -58,7 +58,8 @@ func TestDoctorTellsOnlyRootAboutTheCAAndRevokedHosts(t *testing.T) {
 		}
 	}
 
-	c.TryCtl(t, "auth", "disable", first).Says(t, 0, "Warning: without authentication, enrolled hosts are not confined")
+	c.TryCtl(t, "auth", "disable", first).Says(t, 0,
+		"Warning: without authentication, enrolled hosts are not confined", "The agents close their sockets")
 	harness.Eventually(t, "doctor reports that authentication is disabled", func() bool {
 		return strings.Contains(c.TryCtl(t, "doctor", first).Stdout,
 			"Authentication is disabled, so enrolled hosts are not confined.")

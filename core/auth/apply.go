@@ -204,6 +204,9 @@ func (s *State) deleteRole(name string) (*State, error) {
 	if role == nil {
 		return nil, ErrRoleNotFound
 	}
+	if err := s.checkNoUnixUserHas(name); err != nil {
+		return nil, err
+	}
 	n := s.withRole(role, true)
 	n.enrolled.removeRole(name)
 	n.users = slices.Clone(s.users)

@@ -232,7 +232,6 @@ func (e *enrollment) removeRole(role string) {
 	e.groups = editRows(&e.sum, e.groups, groupDigest, func(old *enroll.Rights) *enroll.Rights {
 		g := *old
 		g.Roles, g.LocalRoles = without(old.Roles), without(old.LocalRoles)
-		g.UnixUsers = mapUnixUsers(old.UnixUsers, func(u *enroll.UnixUser) { u.Roles = without(u.Roles) })
 		return &g
 	})
 }

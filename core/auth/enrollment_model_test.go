@@ -219,6 +219,9 @@ func (r *enrollmentRun) manage(d *dice) error {
 	if taken := (request.AuthUserAdd != nil || request.AuthUserDelete != nil) && r.model.Has(user); errors.Is(err, auth.ErrIdentity) != taken {
 		return fmt.Errorf("the error is %w; want ErrIdentity = %t", err, taken)
 	}
+	if kept := request.AuthRoleDelete != nil && r.model.KeepsRole("r"); errors.Is(err, auth.ErrRoleRefused) != kept {
+		return fmt.Errorf("the error is %w; want ErrRoleRefused = %t", err, kept)
+	}
 	if err == nil && request.AuthRoleDelete != nil {
 		r.model.DeleteRole("r")
 	}

@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -8,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 
 	"github.com/musterhq/muster/internal/base/interval"
+	"github.com/musterhq/muster/internal/base/termescape"
 	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace"
 )
@@ -69,14 +71,19 @@ func uniteByName(users []enroll.UnixUser) map[string]enroll.UnixUser {
 	return united
 }
 
-// mapUnixUsers returns the users as edit changes them, without those that have nothing left.
-func mapUnixUsers(users []enroll.UnixUser, edit func(*enroll.UnixUser)) (edited []enroll.UnixUser) {
-	for _, u := range users {
-		if edit(&u); !u.IsEmpty() {
-			edited = append(edited, u)
+// checkNoUnixUserHas refuses the deletion of a role that a Unix user has. A grant ends only by a
+// change that names it or its group, because a client that manages roles may not know of grants.
+func (s *State) checkNoUnixUserHas(role string) error {
+	for _, g := range s.Groups() {
+		for _, u := range g.UnixUsers {
+			if slices.Contains(u.Roles, role) {
+				return fmt.Errorf("%w: the Unix user %s has the role %s: first run %s", ErrRoleRefused, u.Name, role,
+					termescape.Command("muster ctl host-group withdraw %s --local-role %s --unix-user %s",
+						g.Group, termescape.ShellWord(role), termescape.ShellWord(u.Name)))
+			}
 		}
 	}
-	return edited
+	return nil
 }
 
 // areSorted reports whether the users and their roles are in order.

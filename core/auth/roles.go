@@ -116,9 +116,11 @@ func (s *State) Holders(role string, now int64) []enroll.Holder {
 		h := enroll.Holder{Kind: kind, Name: name, Group: r.Group}
 		h.Roles, h.LocalRoles = selectRole(r.Roles, role), selectRole(r.LocalRoles, role)
 		if role != "" {
-			h.UnixUsers = mapUnixUsers(r.UnixUsers, func(u *enroll.UnixUser) {
-				u.Roles, u.Services = selectRole(u.Roles, role), nil
-			})
+			for _, u := range r.UnixUsers {
+				if slices.Contains(u.Roles, role) {
+					h.UnixUsers = append(h.UnixUsers, enroll.UnixUser{Name: u.Name, Roles: []string{role}})
+				}
+			}
 		} else if kind == "group" {
 			h.UnixUsers = r.UnixUsers // hosts would repeat them thousands of times
 		}

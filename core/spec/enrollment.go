@@ -231,7 +231,7 @@ func (e *Enrollment) Check(user, key string) string {
 	return "identity-unknown"
 }
 
-// DeleteRole takes a role from all identities, tokens and groups.
+// DeleteRole takes a role from all identities, tokens and groups. KeepsRole must be false.
 func (e *Enrollment) DeleteRole(role string) {
 	for _, id := range e.identities {
 		id.Roles = without(id.Roles, role)
@@ -241,10 +241,6 @@ func (e *Enrollment) DeleteRole(role string) {
 	}
 	for _, g := range e.groups {
 		g.Roles, g.LocalRoles = without(g.Roles, role), without(g.LocalRoles, role)
-		for i, u := range g.UnixUsers {
-			g.UnixUsers[i].Roles = without(u.Roles, role)
-		}
-		g.dropEmptyUnixUsers()
 	}
 }
 

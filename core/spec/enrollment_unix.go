@@ -51,18 +51,20 @@ func (g *rights) setUnixUsers(a Accounts, before []unixUser, c *groupChange) (va
 			!validLists(a, "agent", u.Roles, u.Services) || slices.Contains(u.Roles, "muster-backup") {
 			return false
 		}
-		g.UnixUsers, g.Services = append(g.UnixUsers, u), edited(g.Services, u.Services, nil)
+		if len(u.Roles)+len(u.Services) > 0 {
+			g.UnixUsers = append(g.UnixUsers, u)
+		}
+		g.Services = edited(g.Services, u.Services, nil)
 	}
-	g.dropEmptyUnixUsers()
 	return true
 }
 
-func (g *rights) dropEmptyUnixUsers() {
-	var rest []unixUser
-	for _, u := range g.UnixUsers {
-		if len(u.Roles)+len(u.Services) > 0 {
-			rest = append(rest, u)
+// KeepsRole reports whether a role cannot be deleted, because a Unix user has it.
+func (e *Enrollment) KeepsRole(role string) bool {
+	for _, g := range e.groups {
+		if slices.ContainsFunc(g.UnixUsers, func(u unixUser) bool { return slices.Contains(u.Roles, role) }) {
+			return true
 		}
 	}
-	g.UnixUsers = rest
+	return false
 }

@@ -29,9 +29,10 @@ set of keys. Any access that no role grants is denied.`,
 
 func roleDeleteCommand(g *globals) *cobra.Command {
 	return &cobra.Command{
-		Use:     "delete <role name>",
-		Short:   "Delete a role",
-		Long:    `Delete a role, and name the users, identities, host groups and tokens that lose it.`,
+		Use:   "delete <role name>",
+		Short: "Delete a role",
+		Long: `Delete a role, and name the users, identities, host groups and tokens that lose it. If a Unix user
+has the role, first take it away with 'host-group withdraw'.`,
 		Example: `  muster ctl role delete app`,
 		RunE: g.runWithArgs(1, "role delete command requires role name as its argument", func(ctx context.Context, v *invocation, args []string) error {
 			holders, _ := queryOptional(ctx, v, enrolladmin.RoleHolders, args[0])

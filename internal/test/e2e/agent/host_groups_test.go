@@ -260,7 +260,8 @@ func TestGrantsToUnixUsersAreShownAndGuarded(t *testing.T) {
 		apply("host-groups: {fleet: {unix-users: {a: {services: ''}}}}"): "is empty",
 		apply("roles: {}") + " --prune":                                  "has holders (group fleet)",
 
-		"host-group join idle h1":                                  "grant idle --services pay --unix-user www",
+		"role delete jobs":        "fleet --local-role jobs --unix-user 4000",
+		"host-group join idle h1": "grant idle --services pay --unix-user www",
 		"host-group grant fleet --local-role root --unix-user www": "cannot be local roles",
 		"host-group grant fleet --role jobs --unix-user www":       "use --local-role",
 		"host-group grant fleet --services db --unix-user=":        "is empty",
@@ -275,6 +276,7 @@ func TestGrantsToUnixUsersAreShownAndGuarded(t *testing.T) {
 	harness.WantText(t, c.Ctl(t, "host-group", "list"), "services=web unix-user=www(services=web)\n")
 	c.Run(t, apply("host-groups: {fleet: {services: web, unix-users: {db: {services: db}}}}"))
 	harness.WantText(t, c.Ctl(t, "host-group", "list"), "services=db,web unix-user=db(services=db)\n")
-	c.Run(t, apply("host-groups: {fleet: {services: web}}"))
+	c.Run(t, "host-group grant fleet --local-role jobs --unix-user db",
+		apply("roles: {}\nhost-groups: {fleet: {services: web}}")+" --prune")
 	harness.WantText(t, c.Ctl(t, "host-group", "list"), "hosts=1, services=web\n")
 }

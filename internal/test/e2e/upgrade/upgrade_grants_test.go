@@ -52,6 +52,12 @@ func checkUnixGrants(t *testing.T, c *harness.ManagedCluster, old string) {
 	harness.WantText(t, oldCtl("host-group", "list"), "services=big,web")
 	harness.WantText(t, c.Ctl(t, "host-group", "list"), "unix-user=www(services=web local-roles=shop)")
 
+	// The earlier program sees no holder of this role, which its file lacks.
+	c.Run(t, "role add jobs --for app", "host-group grant fleet --local-role jobs --unix-user cron")
+	r := harness.RunProgram(t, c.Environ(), "", old, "ctl", "--profile=default", "apply", "--yes", "--prune", file)
+	harness.WantText(t, r.Stderr, "host-group withdraw fleet --local-role jobs --unix-user cron")
+	harness.WantText(t, c.Ctl(t, "host-group", "list"), "unix-user=cron(local-roles=jobs)")
+
 	// An earlier agent opens a profile with grants, and gets them from the members again.
 	h := harness.NewEnrolledHost(t, harness.HostWithWeb+"node-name: h1\n")
 	h.Run(t, nil, "--enroll-file", c.TokenFile(t, "--for=agent", "--group=fleet"))

@@ -104,7 +104,7 @@ func (p *rightsPlanner) planGroup(o object, want enroll.Rights) {
 	both := enroll.Rights{
 		Group: o.name, Services: union(have.Services, want.Services),
 		Roles: union(have.Roles, want.Roles), LocalRoles: union(have.LocalRoles, want.LocalRoles),
-		UnixUsers: slices.Concat(have.UnixUsers, want.UnixUsers), // the members unite a user's entries
+		UnixUsers: uniteUnixUsers(have, want),
 	}
 	create := func(g enroll.Rights) auth.Change {
 		return auth.Change{Group: &enroll.GroupChange{Name: o.name, Create: true, Grant: g}}

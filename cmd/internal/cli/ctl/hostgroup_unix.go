@@ -17,6 +17,9 @@ func rightsOfUnixUser(v *invocation, name string, r enroll.Rights) (enroll.Right
 	case u.IsEmpty() && v.cmd.Name() == "grant":
 		return r, badArgs("host-group grant --unix-user needs --services or --local-role")
 	}
+	if err := settings.CheckUnixUser(name); err != nil {
+		return r, badArgs("%v", err)
+	}
 	err := checkNotEmpty(v.cmd.Flags(), map[string][]string{"unix-user": {name}})
 	return enroll.Rights{UnixUsers: []enroll.UnixUser{u}}, err
 }

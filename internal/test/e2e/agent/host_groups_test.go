@@ -258,6 +258,7 @@ func TestGrantsToUnixUsersAreShownAndGuarded(t *testing.T) {
 		apply("host-groups: {fleet: {services: [web, pay]}}"):            "services that have instances (pay)",
 		apply("host-groups: {fleet: {unix-users: {a: {role: jobs}}}}"):   "role",
 		apply("host-groups: {fleet: {unix-users: {a: {services: ''}}}}"): "is empty",
+		apply("host-groups: {fleet: {unix-users: {65534: {}}}}"):         "never admit",
 		apply("roles: {}") + " --prune":                                  "has holders (group fleet)",
 
 		"role delete jobs":        "fleet --local-role jobs --unix-user 4000",
@@ -266,6 +267,7 @@ func TestGrantsToUnixUsersAreShownAndGuarded(t *testing.T) {
 		"host-group grant fleet --role jobs --unix-user www":       "use --local-role",
 		"host-group grant fleet --services db --unix-user=":        "is empty",
 		"host-group grant fleet --services db --unix-user a,b":     "cannot be the name of a Unix user",
+		"host-group grant fleet --services db --unix-user nobody":  "never admit",
 		"host-group withdraw fleet --unix-user ww":                 "no grant for the Unix user ww",
 		"host-group withdraw fleet --services db --unix-user www":  "does not have",
 	} {
@@ -276,6 +278,9 @@ func TestGrantsToUnixUsersAreShownAndGuarded(t *testing.T) {
 	harness.WantText(t, c.Ctl(t, "host-group", "list"), "services=web unix-user=www(services=web)\n")
 	c.Run(t, apply("host-groups: {fleet: {services: web, unix-users: {db: {services: db}}}}"))
 	harness.WantText(t, c.Ctl(t, "host-group", "list"), "services=db,web unix-user=db(services=db)\n")
+	c.Run(t, apply("host-groups: {fleet: {services: web, unix-users: {db: {services: [db, mail]}}}}"))
+	const once = "default/web unix-user=db services=default/db,default/mail"
+	c.AwaitOutput(t, func(out string) bool { return strings.Contains(out, once) }, "history", "--kind=access")
 	c.Run(t, "host-group grant fleet --local-role jobs --unix-user db",
 		apply("roles: {}\nhost-groups: {fleet: {services: web}}")+" --prune")
 	harness.WantText(t, c.Ctl(t, "host-group", "list"), "hosts=1, services=web\n")

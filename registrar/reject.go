@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/base/simbug"
 	"github.com/musterhq/muster/internal/client/localnode"
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/protocol/removal"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
@@ -61,7 +62,10 @@ func describeRejection(ref registry.Ref, w desiredRecord, err error) string {
 	if e, ok := errors.AsType[*sdk.Error](err); ok {
 		cause = e.Status.Message()
 	}
+	_, lacksGrant := errors.AsType[localnode.Denial](err)
 	switch service := (registry.Ref{NS: ref.NS, Svc: ref.Svc}); {
+	case lacksGrant:
+		cause = localnode.NameServices(err, hostrecord.ServiceName(ref.NS, ref.Svc)).Error()
 	case errors.Is(err, sdk.ErrPermissionDenied) && strings.HasPrefix(cause, reasonedDenial):
 		cause = strings.TrimPrefix(cause, "etcdserver: ")
 	case errors.Is(err, sdk.ErrPermissionDenied):
@@ -169,7 +173,8 @@ func (rc *reconciler) reject(ref registry.Ref, w desiredRecord, err error, now t
 	r.failures++
 	r.offered, r.noSpace = w, errors.Is(err, sdk.ErrNoSpace)
 	pause := rc.backoff(r.failures)
-	if r.forbidden && rc.hostAgent.LocalRoles {
+	_, lacksGrant := errors.AsType[localnode.Denial](err)
+	if lacksGrant || (r.forbidden && rc.hostAgent.LocalRoles) {
 		pause = min(pause, grantPoll)
 	}
 	r.retryAt = now.Add(pause)

@@ -2,11 +2,14 @@ package sdk
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/internal/base/chanutil"
 	"github.com/musterhq/muster/internal/client/localnode"
@@ -21,15 +24,18 @@ type agentFinder struct {
 	ctx          context.Context // limits the searches
 	cancel       context.CancelFunc
 	find         func(context.Context) localnode.Route
+	findAgain    func(context.Context) localnode.Route // after a denial
 	setEndpoints func([]string) error
 
 	route  atomic.Pointer[localnode.Route] // the last result of find
+	second atomic.Pointer[localnode.Route] // the last result of findAgain, or nil
 	chosen atomic.Pointer[string]          // the endpoint that admitted the client first
-	done   atomic.Bool                     // the endpoints no longer change
+	done   atomic.Bool                     // only a denial can still change the endpoints
 
 	turn     chan struct{} // a semaphore that is held during a search, and guards the fields below
 	searched time.Time
-	current  string // the client's endpoint
+	current  string    // the client's endpoint
+	denied   time.Time // of the last call of findAgain
 }
 
 // findsAgent reports whether neither the program nor its environment has said how to connect.
@@ -51,7 +57,7 @@ func newAgentFinder(ctx context.Context, cfg *Config, setEndpoints func([]string
 
 	a := &agentFinder{find: localnode.Find, setEndpoints: setEndpoints, turn: make(chan struct{}, 1)}
 	a.ctx, a.cancel = context.WithCancel(ctx)
-	a.current = localnode.Port
+	a.current, a.findAgain = localnode.Port, localnode.FindAfterDenial
 	a.route.Store(&localnode.Route{Endpoint: localnode.Port})
 	return a
 }
@@ -62,13 +68,18 @@ func (a *agentFinder) update(ctx context.Context) error {
 	if a == nil || a.done.Load() {
 		return nil
 	}
+	return a.inTurn(ctx, a.search)
+}
+
+// inTurn calls search while it holds a.turn, and waits for it until ctx ends.
+func (a *agentFinder) inTurn(ctx context.Context, search func()) error {
 	if !chanutil.Acquire(ctx, a.turn) {
 		return ctx.Err()
 	}
 
 	ended := make(chan struct{})
 	go func() {
-		a.search()
+		search()
 		<-a.turn
 		close(ended)
 	}()
@@ -99,6 +110,49 @@ func (a *agentFinder) search() {
 		a.done.Store(true)
 	} else {
 		a.use(a.route.Load().Endpoint)
+	}
+}
+
+// noteDenial applies [localnode.FindAfterDenial] if err is a denial that a grant may lift. It
+// either adds the agent's refusal to err, or reports that the client has changed to the socket.
+func (a *agentFinder) noteDenial(ctx context.Context, err error) (moved bool) {
+	e, ok := errors.AsType[*Error](err)
+	if a == nil || !ok || !lacksRole(e) {
+		return false
+	}
+	if e.Endpoint != localnode.Port && e.Endpoint != "" { // a canceled watch names none
+		return false
+	}
+	if a.inTurn(ctx, a.searchAgain) != nil || a.ctx.Err() != nil {
+		return false
+	}
+
+	route := a.second.Load()
+	if route != nil && route.Refusal != nil {
+		e.kinds = append(e.kinds, localnode.Denial{Refusal: *route.Refusal})
+	}
+	return route != nil && route.Granted
+}
+
+// lacksRole reports whether e is a denial for which the member gives no reason, or advises a grant.
+func lacksRole(e *Error) bool {
+	text := e.Status.Message()
+	return text == rpctypes.ErrPermissionDenied.Error() ||
+		(errors.Is(e, ErrPermissionDenied) && strings.Contains(text, "host-group grant"))
+}
+
+// searchAgain does the work of noteDenial. The caller holds a.turn.
+func (a *agentFinder) searchAgain() {
+	if a.ctx.Err() != nil || a.current != localnode.Port || time.Since(a.denied) < routeAge {
+		return
+	}
+
+	route := a.findAgain(a.ctx)
+	a.denied = time.Now()
+	a.second.Store(&route)
+	if route.Granted && a.ctx.Err() == nil {
+		a.chosen.Store(&route.Endpoint)
+		a.use(route.Endpoint)
 	}
 }
 

@@ -73,3 +73,48 @@ func TestAClientStaysWithTheServerThatServedItFirst(t *testing.T) {
 		})
 	}
 }
+
+func TestADenialAtTheAgentsPortLeadsToItsSocket(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		port := &fakeMember{get: func(_ context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+			if string(r.GetKey()) == "secret" {
+				return nil, rpctypes.ErrGRPCPermissionDenied
+			}
+			return &pb.RangeResponse{Header: new(pb.ResponseHeader)}, nil
+		}}
+		port.start()
+		defer port.stop()
+		cfg := Config{Endpoints: []string{localnode.Port}, Dial: port.dialAny}
+		cfg.Internal.FindsAgent = true
+		client, err := Open(t.Context(), cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer client.Close()
+
+		route := localnode.Route{Endpoint: localnode.Port, Refusal: &localnode.Refusal{User: "ann", Group: "fleet"}}
+		searches := 0
+		find := func(context.Context) localnode.Route { searches++; return route }
+		client.conn.finder.find, client.conn.finder.findAgain = find, find
+		for range 3 {
+			if _, err := client.Get(t.Context(), "shared"); err != nil || searches != 1 {
+				t.Fatalf("an allowed call: got %v after %d searches", err, searches)
+			}
+			time.Sleep(routeAge)
+		}
+
+		// A refusal would tell a registrar that all of its instances have failed.
+		_, err = client.Get(t.Context(), "secret")
+		if !errors.Is(err, rpctypes.ErrGRPCPermissionDenied) || localnode.RefusalOf(err) != nil ||
+			!strings.Contains(localnode.NameServices(err, "web").Error(), "--services web --unix-user ann") {
+			t.Errorf("a denied call: got %v", err)
+		}
+
+		route = localnode.Route{Endpoint: "unix:///absent/agent.sock", Granted: true}
+		time.Sleep(routeAge)
+		_, err = client.Get(t.Context(), "secret")
+		if !errors.Is(err, ErrUnavailable) || client.Endpoints()[0] != route.Endpoint {
+			t.Errorf("after the grant: got %v at %q, want an attempt at the socket", err, client.Endpoints())
+		}
+	})
+}

@@ -53,5 +53,7 @@ func (s *appendStream) RecvMsg(msg any) error {
 			kinds = append(kinds, ErrUnauthenticated)
 		}
 	}
-	return s.f.explainDenial(newError(s.ctx, s.method, s.m.name, err, kinds...), request)
+	e := newError(s.ctx, s.method, s.m.name, err, kinds...)
+	s.f.finder.noteDenial(s.ctx, e)
+	return s.f.explainDenial(e, request)
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/client/localnode"
 	"github.com/musterhq/muster/internal/identity/binding"
 	"github.com/musterhq/muster/internal/protocol/relayed"
 )
@@ -123,7 +124,11 @@ func (e *Error) Error() string {
 	if e.Endpoint != "" && !strings.HasSuffix(e.Endpoint, ":0") {
 		b.WriteString(" on " + e.Endpoint)
 	}
-	b.WriteString(": " + cmp.Or(relayed.Admission(e), e.Status.Message()))
+	message := cmp.Or(relayed.Admission(e), e.Status.Message())
+	if denial, ok := errors.AsType[localnode.Denial](e); ok {
+		message = denial.Error()
+	}
+	b.WriteString(": " + message)
 	if e.subject != "" {
 		b.WriteString(" (" + e.subject + ")")
 	}

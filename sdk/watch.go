@@ -237,6 +237,7 @@ func (w *watcher) run(ctx context.Context, f *failover) (err error) {
 			if classify(err, true, true) == reauthenticate {
 				f.auth.forget()
 			}
+			f.finder.noteDenial(ctx, err)
 			return f.explainDenial(err, w.req.watch(0).GetCreateRequest())
 		}
 		if resp.GetCreated() {

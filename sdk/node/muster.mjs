@@ -157,6 +157,7 @@ export class Client {
   #ca
   #trust
   #findsAgent
+  #servedAtPort = false
   #lateReleases = 0
   #refusedAt = -Infinity
   #nextTurn = 0
@@ -265,9 +266,11 @@ export class Client {
    */
   async register(service, instance, addr, port, fields = {}) {
     // An agent's refusal then has the command that allows the service.
-    const headers = { ...hostHeaders(), 'Muster-Service': quote(String(service).toLowerCase()) }
+    const named = { 'Muster-Service': quote(String(service).toLowerCase()) }
+    const headers = { ...hostHeaders(), ...named }
     const registration = new Registration(this, String(service), String(instance), addr, port, fields, {
       create: (path, body, timeout) => this.#send('PUT', path, { body, timeout, headers }, readJSON),
+      request: (method, path, options) => this.#send(method, path, { ...options, headers: named }, readJSON),
       hold: (path, signal) => this.#holdPresence(path, signal),
       release: (remove, wait) => this.#release(service, remove, wait),
       inOutage: () => this.#lateReleases > 0,
@@ -775,11 +778,17 @@ export class Client {
    *   may replace the timeout with setLimit
    */
   async #send(method, path, options, read) {
-    const objection = this.#findsAgent ? await this.#findAgent(options) : undefined
+    let objection = this.#findsAgent && !this.#servedAtPort ? await this.#findAgent(options) : undefined
+    const server = path.startsWith('/v3/') ? this.keysUrl : this.url
     try {
-      return await this.#sendTo(path.startsWith('/v3/') ? this.keysUrl : this.url, method, path, options, read)
+      return await this.#sendTo(server, method, path, options, read)
     } catch (error) {
-      throw objection && turnsAway(error) ? objection : error
+      if (objection && turnsAway(error)) throw objection
+      if (!(this.#findsAgent && server === DEFAULT_URL && needsSocket(error))) throw error
+      objection ??= await this.#findAgent(options)
+      if (objection?.status === 403) throw objection
+      if ([this.url, this.keysUrl].includes(server)) throw error
+      return this.#sendTo(this.url, method, path, options, read)
     }
   }
 
@@ -794,6 +803,7 @@ export class Client {
     for (const url of agentSockets()) {
       try {
         await this.#sendTo(url, 'GET', '/version', { timeout: AGENT_WAIT, signal, headers }, readJSON)
+        if (!this.#servedAtPort || (await this.#sharesCluster(url, signal))) this.url = this.keysUrl = url
         break
       } catch (error) {
         if (!(error instanceof MusterError)) throw error
@@ -805,10 +815,15 @@ export class Client {
     return undefined
   }
 
-  /** Ends the search for the agent, because the other server may belong to another cluster. @param {string} server */
-  #stayWith(server) {
-    if (this.#findsAgent && this.url === DEFAULT_URL && this.keysUrl === DEFAULT_URL) this.url = this.keysUrl = server
-    this.#findsAgent = false
+  /**
+   * Reports whether a server is known to belong to the same cluster as the default one.
+   * @param {string} url @param {AbortSignal} [signal]
+   */
+  async #sharesCluster(url, signal) {
+    const options = { body: {}, timeout: AGENT_WAIT, signal }
+    const ask = (/** @type {string} */ server) => this.#sendTo(server, 'POST', '/v3/maintenance/status', options, readJSON)
+    const ids = (await Promise.all([url, DEFAULT_URL].map(ask)).catch(() => [])).map((s) => s?.header?.cluster_id)
+    return ids[0] !== undefined && ids[0] === ids[1]
   }
 
   /**
@@ -882,7 +897,7 @@ export class Client {
         reusable = pooled && [404, 409].includes(status)
         throw new MusterError(status, message)
       }
-      this.#stayWith(server)
+      if (server === DEFAULT_URL) this.#servedAtPort = true
       const result = await read(response, setLimit)
       reusable = pooled
       return result
@@ -1021,6 +1036,7 @@ class Registration {
    * @param {Record<string, unknown>} fields
    * @param {{
    *   create: (path: string, body: object, timeout: number) => Promise<any>,
+   *   request: (method: string, path: string, options: RequestOptions) => Promise<any>,
    *   hold: (path: string, signal: AbortSignal) => Promise<void>,
    *   release: (remove: (timeout: number) => Promise<unknown>, wait: number) => Promise<unknown>,
    *   inOutage: () => boolean,
@@ -1115,7 +1131,7 @@ class Registration {
       this.renewAt = now() + grant.renew_every
       this.hold(`/v1/leases/${grant.lease}`)
     } else if (now() >= this.renewAt) {
-      await this.client.request('POST', `/v1/leases/${this.grant.lease}/renew`, { signal })
+      await this.internals.request('POST', `/v1/leases/${this.grant.lease}/renew`, { signal })
       this.renewAt = now() + this.grant.renew_every
     }
     if (this.status !== this.reported) {
@@ -1151,7 +1167,7 @@ class Registration {
 
   /** @param {object} health @param {number} timeout @param {AbortSignal} [signal] */
   report(health, timeout, signal) {
-    return this.client.request('PUT', `${this.path}/health`, { body: { ...health, lease: this.grant?.lease }, timeout, signal })
+    return this.internals.request('PUT', `${this.path}/health`, { body: { ...health, lease: this.grant?.lease }, timeout, signal })
   }
 
   /** @param {string} path */
@@ -1168,7 +1184,7 @@ class Registration {
       if (this.internals.inOutage()) return
       if (this.grant) await this.report({ status: 'draining' }, STALE_AFTER)
       else if (this.defined && (await this.findOwner(STALE_AFTER)) === 'self') {
-        await this.client.request('PUT', this.agentPath, { body: { ...this.definition, draining: true }, timeout: timeLeft(deadline) })
+        await this.internals.request('PUT', this.agentPath, { body: { ...this.definition, draining: true }, timeout: timeLeft(deadline) })
       } else return
       this.outSince = now()
     }
@@ -1202,7 +1218,7 @@ class Registration {
     let seconds = this.drainDelay
     if (seconds === undefined) {
       const path = `/v1/heard?service=${quote(this.service)}&rev=1&wait=0`
-      const heard = await this.client.request('GET', path, { timeout: STALE_AFTER }).catch(() => {}) // it may be forbidden
+      const heard = await this.internals.request('GET', path, { timeout: STALE_AFTER }).catch(() => {}) // it may be forbidden
       seconds = Math.max(heard?.ttl ?? 0, DNS_TTL) + 1
     }
     await sleep(timeLeft(this.outSince + seconds))
@@ -1213,9 +1229,9 @@ class Registration {
     const deadline = now() + timeout
     // A running refresh may create the entry.
     if (await Promise.race([this.refreshing, delay(timeout * 1000, true, { ref: false })])) throw new MusterError(0, 'timed out')
-    if (this.grant) await this.client.request('DELETE', `/v1/leases/${this.grant.lease}`, { timeout: timeLeft(deadline) })
+    if (this.grant) await this.internals.request('DELETE', `/v1/leases/${this.grant.lease}`, { timeout: timeLeft(deadline) })
     else if (this.atAgent && (await this.findOwner(timeLeft(deadline))) === 'self') {
-      await this.client.request('DELETE', this.agentPath, { timeout: timeLeft(deadline) })
+      await this.internals.request('DELETE', this.agentPath, { timeout: timeLeft(deadline) })
     } else return
     this.outSince ||= now()
   }
@@ -1226,7 +1242,7 @@ class Registration {
    */
   async findOwner(timeout, signal) {
     try {
-      await this.client.request('PUT', `${this.agentPath}/checks/${this.checkId}`, { timeout, signal })
+      await this.internals.request('PUT', `${this.agentPath}/checks/${this.checkId}`, { timeout, signal })
     } catch (error) {
       if (statusOf(error) === 404) return String(error).includes('no such check') ? 'other' : 'nobody'
       if (statusOf(error) !== 409) throw error
@@ -1455,6 +1471,16 @@ function turnsAway(error) {
   if (!(error instanceof MusterError)) return false
   const rejected = error.status === 400 && /user name is empty|to an HTTPS server/.test(error.message)
   return unsent.has(error) || error.status === 401 || rejected
+}
+
+/**
+ * Reports whether the error may come from an agent's etcd port, which has only local roles and no HTTP API.
+ * @param {unknown} error
+ */
+function needsSocket(error) {
+  if (!(error instanceof MusterError)) return false
+  const denied = error.status === 403 && /permission denied"|host-group grant/.test(error.message)
+  return denied || (error.status === 404 && error.message === '404 page not found')
 }
 
 /** Returns the URL of a route, and the path of the server's Unix socket, if any. @param {string} server @param {string} path */

@@ -200,6 +200,7 @@ class Client:
             login += ":" + os.environ.get("MUSTERCTL_PASSWORD", "")
         self._headers = {"Authorization": "Basic " + _encode(login)} if login else {}
         self._finds_agent = not (url or keys_url or login or os.environ.get("MUSTER") or os.environ.get("MUSTER_KEYS"))
+        self._served = False
         self._found: dict[str, Any] = {}  # the last answer to each lookup
         self._ca = ca and os.path.abspath(ca)
         self._tls = _load_ca(ca) if any(u.startswith("https:") for u in (self.url, self.keys_url)) else None
@@ -801,17 +802,26 @@ class Client:
 
         held makes it a request for presence, and gets the socket. Like a stream, it has a connection of its own.
         """
-        objection = self._find_agent((headers or {}).get("Muster-Service", ""))
-        base = self.keys_url if path.startswith("/v3/") else self.url
-        opening = self._open_at(base, method, path, body, timeout, stop, stream, held, headers)
+        service = (headers or {}).get("Muster-Service", "")
+        objection = None if self._served else self._find_agent(service)
         with contextlib.ExitStack() as stack:
-            try:
-                response = stack.enter_context(opening)
-            except Error as error:
-                if objection and _turns_away(error):
-                    raise objection from None
-                raise
-            self._keep(base)
+            while True:
+                base = self.keys_url if path.startswith("/v3/") else self.url
+                opening = self._open_at(base, method, path, body, timeout, stop, stream, held, headers)
+                try:
+                    response = stack.enter_context(opening)
+                    break
+                except Error as error:
+                    if objection and _turns_away(error):
+                        raise objection from None
+                    if not (self._finds_agent and base == _DEFAULT_URL and _needs_socket(error)):
+                        raise
+                    objection = objection or self._find_agent(service)
+                    if objection and objection.status == 403:
+                        raise objection from None
+                    if base in (self.url, self.keys_url):
+                        raise
+            self._served = True
             yield response
 
     def _find_agent(self, service: str) -> Error | None:
@@ -828,16 +838,22 @@ class Client:
                     continue
                 error._unsent = True  # as for the caller's own request
                 return error
-            self._keep(url)
+            if not self._served or self._shares_cluster(url):
+                self.url = self.keys_url = url
             break
         return None
 
-    def _keep(self, url: str) -> None:
-        """Ends the search for the agent, because the other server may belong to another cluster."""
-        if self._finds_agent:
-            if self.url == self.keys_url == _DEFAULT_URL:
-                self.url = self.keys_url = url
-            self._finds_agent = False
+    def _shares_cluster(self, url: str) -> bool:
+        """Reports whether the server at url is known to belong to the same cluster as the default one."""
+
+        def cluster(base: str) -> object:
+            with self._open_at(base, "POST", "/v3/maintenance/status", {}, _AGENT_WAIT) as response:
+                return json.loads(response.read())["header"]["cluster_id"]
+
+        try:
+            return cluster(url) == cluster(_DEFAULT_URL)
+        except (Error, KeyError, ValueError):
+            return False
 
     @contextlib.contextmanager
     def _open_at(
@@ -1052,7 +1068,7 @@ class _Registration:
         delay: float | None,
         fields: dict[str, Any],
     ) -> None:
-        self.client, self.request, self.owner = client, client.request, os.getpid()
+        self.client, self.owner = client, os.getpid()
         self.service, self.address, self.check, self.delay = service, (addr, port), check, delay
         self.path = f"/v1/services/{_quote(service)}/instances/{_quote(instance)}"
         self.body: dict[str, Any] = {"endpoints": [{"name": "http", "addr": addr, "port": port}], **fields}
@@ -1139,10 +1155,15 @@ class _Registration:
         return min(delay, _CHECK_EVERY / (8 if self.missed else 1)) if self.check else delay
 
     def create(self, path: str, body: dict[str, Any], timeout: float) -> Any:
+        return self.request("PUT", path, body, timeout, _host_headers())
+
+    def request(
+        self, method: str, path: str, body: Any = None, timeout: float = TIMEOUT, headers: dict[str, str] | None = None
+    ) -> Any:
         """Names the service, so that an agent's refusal has the command that allows it."""
-        headers = {**_host_headers(), "Muster-Service": _quote(self.service.lower())}
-        with self.client._open("PUT", path, body, timeout, headers=headers) as response:
-            return json.loads(response.read())
+        headers = {**(headers or {}), "Muster-Service": _quote(self.service.lower())}
+        with self.client._open(method, path, body, timeout, headers=headers) as response:
+            return json.loads(response.read() or "null")
 
     def check_port(self) -> None:
         """Updates health. A port that has passed must fail twice in a row."""
@@ -1834,6 +1855,12 @@ def _turns_away(error: Error) -> bool:
     """Reports whether a request without credentials has found no server, or one that needs credentials or TLS."""
     rejected = error.status == 400 and re.search("user name is empty|to an HTTPS server", str(error))
     return error._unsent or error.status == 401 or bool(rejected)
+
+
+def _needs_socket(error: Error) -> bool:
+    """Reports whether the error may come from an agent's etcd port, which has only local roles and no HTTP API."""
+    denied = error.status == 403 and re.search('permission denied"|host-group grant', str(error))
+    return bool(denied) or (error.status == 404 and str(error) == "404 page not found")
 
 
 def _pool_key(*settings: object) -> object:

@@ -17,10 +17,14 @@ import (
 
 type healthServer struct {
 	healthpb.UnimplementedHealthServer
-	err error
+	err   error
+	agent Agent
 }
 
-func (s healthServer) Check(context.Context, *healthpb.HealthCheckRequest) (*healthpb.HealthCheckResponse, error) {
+func (s healthServer) Check(
+	ctx context.Context, _ *healthpb.HealthCheckRequest,
+) (*healthpb.HealthCheckResponse, error) {
+	_ = grpc.SetHeader(ctx, s.agent.Header()) // nothing is sent yet
 	return new(healthpb.HealthCheckResponse), s.err
 }
 
@@ -43,7 +47,10 @@ func act(t *testing.T, l net.Listener, behaviour string) {
 	default:
 		s := grpc.NewServer()
 		answers := map[string]error{"refuses": &Refusal{User: "ann", Node: "h1"}}
-		healthpb.RegisterHealthServer(s, healthServer{err: answers[behaviour]})
+		agents := map[string]Agent{
+			"h1": {Node: "h1", LocalRoles: true}, "h2": {Node: "h2", LocalRoles: true}, "unenrolled h1": {Node: "h1"},
+		}
+		healthpb.RegisterHealthServer(s, healthServer{err: answers[behaviour], agent: agents[behaviour]})
 		go func() { _ = s.Serve(l) }()
 		t.Cleanup(s.Stop)
 	}
@@ -82,6 +89,34 @@ func TestAClientWithoutSettingsPrefersAnAgentThatAdmitsIt(t *testing.T) {
 		dirs := []string{filepath.Join(root, "own"), filepath.Join(root, "system")}
 		r := find(t.Context(), dirs, endpoints["port"], timeout)
 		if r.Endpoint != endpoints[c.want] || r.Granted != c.granted || (r.Refusal != nil) != c.refused {
+			t.Errorf("%+v: got %+v", c, r)
+		}
+	}
+}
+
+func TestADenialLeadsOnlyToTheSocketOfThePortsAgent(t *testing.T) {
+	for _, c := range []struct {
+		socket, port     string
+		granted, refused bool
+	}{
+		{"h1", "h1", true, false},
+		{"refuses", "h1", false, true},
+		{"h1", "h2", false, false},
+		{"h1", "unenrolled h1", false, false},
+		{"refuses", "serves", false, false},
+	} {
+		dir := must.Get(os.MkdirTemp("", "")) //nolint:usetesting // a test's name may be too long for a socket
+		t.Cleanup(func() { os.RemoveAll(dir) })
+		if err := os.Mkdir(filepath.Dir(SocketOf(dir)), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		act(t, must.Get(net.Listen("unix", SocketOf(dir))), c.socket)
+		port := must.Get(net.Listen("tcp", "127.0.0.1:0"))
+		act(t, port, c.port)
+
+		r := findAfterDenial(t.Context(), []string{dir}, port.Addr().String(), time.Minute)
+		stays := r.Endpoint == port.Addr().String()
+		if stays == c.granted || r.Granted != c.granted || (r.Refusal != nil) != c.refused {
 			t.Errorf("%+v: got %+v", c, r)
 		}
 	}

@@ -65,10 +65,19 @@ func RefusalOf(err error) *Refusal {
 	return nil
 }
 
-// NameServices rewords a refusal as that of a registration of the services, so that it has one
-// command that allows them. It returns any other error unchanged.
+// A Denial is the cause of a permission error at an agent's port, if the agent's socket refuses the
+// user. Unlike a [Refusal], it concerns one request: the local roles may allow others.
+type Denial struct{ Refusal Refusal }
+
+func (d Denial) Error() string { return "etcdserver: permission denied: " + d.Refusal.Error() }
+
+// NameServices rewords a refusal or a [Denial] as that of a registration of the services, so that
+// it has one command that allows them. It returns any other error unchanged.
 func NameServices(err error, services ...string) error {
 	r := RefusalOf(err)
+	if d, ok := errors.AsType[Denial](err); ok {
+		r = &d.Refusal
+	}
 	if r == nil || len(services) == 0 {
 		return err
 	}

@@ -65,5 +65,6 @@ func Ask(ctx context.Context, conn grpc.ClientConnInterface) (Agent, error) {
 	if err != nil || len(nodes) == 0 {
 		return Agent{}, err
 	}
-	return Agent{Node: nodes[0], LocalRoles: len(md.Get(localRolesHeader)) > 0, Addr: cmp.Or(md.Get(addrHeader)...)}, nil
+	addr := cmp.Or(md.Get(addrHeader)...)
+	return Agent{Node: nodes[0], LocalRoles: len(md.Get(localRolesHeader)) > 0, Addr: addr}, nil
 }

@@ -22,7 +22,8 @@ func (c *Callers) UnixToken(user *unixuser.User) (string, error) {
 	}
 	if user.IsOverflow() {
 		return "", status.Errorf(codes.PermissionDenied,
-			"muster: %s on %s (%s) stands for every unmapped user, and can have no grant: run the program as another user",
+			"muster: %s on %s (%s) stands for every unmapped user, and can have no grant: "+
+				"run the program as another user",
 			user.Name(), local.Node, user)
 	}
 

@@ -71,7 +71,9 @@ func TestAUserOutsideThePasswordFileIsNamedByGetent(t *testing.T) {
 			t.Errorf("without a directory, the name is %s", got)
 		}
 		for _, c := range []struct{ entry, want string }{
-			{"4000", "3999999999"}, {"two words", "3999999999"}, {"ann@example.com", "ann@example.com"},
+			{"4000", "3999999999"},
+			{"two words", "3999999999"},
+			{"ann@example.com", "ann@example.com"},
 			{"renamed", "ann@example.com"},
 		} {
 			answer(c.entry)

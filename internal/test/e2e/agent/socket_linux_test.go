@@ -58,7 +58,8 @@ func requireOnlyRefusals(t *testing.T, addr string, routes []string, want string
 	t.Helper()
 	conn := harness.Connect(t, addr).ActiveConnection()
 	for _, m := range append(access.Methods(), access.Method{Service: "grpc.health.v1.Health", Name: "Check"}) {
-		err := harness.FirstReply(harness.Within(t, harness.WaitTimeout), conn, m.Service+"/"+m.Name, new(emptypb.Empty))
+		ctx := harness.Within(t, harness.WaitTimeout)
+		err := harness.FirstReply(ctx, conn, m.Service+"/"+m.Name, new(emptypb.Empty))
 		// While authentication is disabled, a client with a password must be able to learn that.
 		isLogin := strings.Contains(want, "disabled") && (m.Name == "Authenticate" || m.Name == "AuthStatus")
 		if !isLogin && (err == nil || !strings.Contains(err.Error(), want)) {

@@ -31,6 +31,8 @@ type Record struct {
 	Rev   int64 `json:"rev"`
 	// Relayed is set if Lease is not the agent's, but that of a program on its host.
 	Relayed bool `json:"relayed,omitempty"`
+	// Granted is set if the host's identity was allowed to register the service.
+	Granted bool `json:"granted,omitempty"`
 	// HostAddr is the host's own address.
 	HostAddr string `json:"host_addr,omitempty"`
 	// Heard is when the host was last heard, and Until is when the record ends.

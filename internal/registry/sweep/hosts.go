@@ -53,6 +53,8 @@ type sweptHost struct {
 	ended time.Time
 	// silent is when the agent was last found to be silent; see relayed.go.
 	silent time.Time
+	// doubted is when a program missed a renewal, if the agent has neither made nor missed one since.
+	doubted time.Time
 	// outdated is since when the host's instances or its lease have contradicted the record.
 	outdated time.Time
 	// marked is set once the host's address key is known to need no mark of the loss.

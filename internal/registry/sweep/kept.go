@@ -144,6 +144,7 @@ func (s *state) newKept(v *machine.View, h *sweptHost, i *catalog.InstanceView, 
 		Instance: i.Instance, Health: i.Health, Lease: i.Lease, Rev: changeOf(v, i.Instance.Ref().InstanceKey()).rev,
 		Heard: lastHeard(v, i.Lease, expiry.UTC()), Until: expiry.UTC().Add(s.hosts.suspectTime),
 		HostAddr: h.Addr, History: v.History.String(), Relayed: i.Lease != h.Lease,
+		Granted: isGranted(v, &i.Instance),
 	}
 	if i.Override != nil {
 		r.Weight = i.Override.Weight
@@ -193,10 +194,22 @@ func (k *keeper) suspectedAt(r *kept.Record) time.Time {
 	return cmp.Or(marked, r.Until.Add(-k.hosts.suspectTime))
 }
 
-// isRevoked reports whether the host's identity was revoked or replaced after it wrote the instance.
+// isRevoked reports whether the host's identity was revoked or replaced after it wrote the instance,
+// or may no longer register the service. A program with its own credentials never needed that right.
 func (k *keeper) isRevoked(r *kept.Record) bool {
 	id := k.view.Auth.Identity(enroll.User(enroll.Agent, r.Instance.Node))
-	return id != nil && id.Cutoff >= r.Rev
+	if id == nil {
+		return false
+	}
+	write, _ := k.writeAt(r.Rev)
+	neededRight := r.Granted || k.view.Auth.IsHostLease(r.Lease) || k.view.Auth.IsLocalUser(write.User)
+	return id.Cutoff >= r.Rev || (neededRight && !isGranted(k.view, &r.Instance))
+}
+
+// isGranted reports whether the host of an instance is enrolled, and may register its service.
+func isGranted(v *machine.View, in *registry.Instance) bool {
+	id := v.Auth.Identity(enroll.User(enroll.Agent, in.Node))
+	return id != nil && enroll.AllowsService(v.Auth.Resolve(id.Rights).Services, in.NS+"/"+in.Svc)
 }
 
 func (k *keeper) isDrained(in *registry.Instance) bool {

@@ -16,6 +16,9 @@ import (
 // Sidecars and programs that connect through an agent have leases of their own, which they cannot
 // renew without it. An instance is stranded if such a lease is about to expire while the agent of
 // its node is silent. It is then kept like the agent's own instances.
+//
+// A short lease expires before a frozen agent has missed a renewal. The agent therefore also counts
+// as silent until it has renewed its own lease after the program's renewal was due.
 
 // expiringProgramLeases returns the leases that hold instances and are about to expire, except for
 // those of the agents and of the directly connected registrars.
@@ -46,41 +49,53 @@ func (s *Sweeper) expiringProgramLeases(ctx context.Context) (renewals, error) {
 func (s *Sweeper) findStranded(
 	ctx context.Context, v *machine.View, late, expiring renewals, now time.Time,
 ) (stranded []registry.Ref) {
-	byHost, leaseOf := map[*sweptHost][]registry.Ref{}, map[registry.Ref]int64{}
+	ctx, cancel := context.WithTimeout(ctx, maxAnswerDelay) // hosts that are left over stay in doubt
+	defer cancel()
+	renewed := map[*sweptHost]time.Time{}
+	hasRenewedSince := func(h *sweptHost, t time.Time) bool {
+		if _, asked := renewed[h]; !asked {
+			renewed[h] = s.lastRenewal(ctx, h.Lease, now)
+		}
+		return renewed[h].After(t)
+	}
+	for _, h := range s.state.hosts.records {
+		if !h.doubted.IsZero() && (h.isSilent(v, late) || hasRenewedSince(h, h.doubted)) {
+			h.doubted = time.Time{}
+		}
+	}
+
 	for id, r := range expiring {
+		heard := now.Add(r.Remaining - r.TTL)
 		for _, key := range v.Leases.Keys(id) {
 			ref, h := s.state.hosts.hostOf(v, key)
-			if h == nil || s.state.hosts.outlivedAgent(h, now.Add(r.Remaining-r.TTL)) {
+			if h == nil || s.state.hosts.outlivedAgent(h, heard) {
 				continue
 			}
-			byHost[h], leaseOf[ref] = append(byHost[h], ref), id
 			if changeOf(v, kept.Key(ref)).rev != 0 {
 				late[id] = r // the record stays while the program reconnects
 			}
-		}
-	}
 
-	// A short lease expires before the agent has missed a renewal, so ask who still hears the agent.
-	var unheard []int64
-	for h := range byHost {
-		if h.EarlyDetection && s.sidecars != nil && !h.isSilent(v, late) {
-			unheard = append(unheard, h.Lease)
-		}
-	}
-	if len(unheard) > 0 {
-		unheard, _ = s.sidecars.Unheard(ctx, s.node, unheard)
-	}
-
-	for h, refs := range byHost {
-		if !h.isSilent(v, late) && !slices.Contains(unheard, h.Lease) {
-			continue
-		}
-		h.silent, stranded = now, append(stranded, refs...)
-		for _, ref := range refs {
-			late[leaseOf[ref]] = expiring[leaseOf[ref]]
+			switch due := heard.Add(r.TTL / 2); {
+			case h.isSilent(v, late):
+				h.silent = now
+			case hasRenewedSince(h, due):
+				continue
+			default:
+				h.doubted = latest(h.doubted, due)
+			}
+			late[id], stranded = r, append(stranded, ref)
 		}
 	}
 	return stranded
+}
+
+// lastRenewal returns when a lease was renewed, up to a second too early, or zero if that is unknown.
+func (s *Sweeper) lastRenewal(ctx context.Context, id int64, now time.Time) time.Time {
+	remaining, granted, err := s.node.LeaseRemaining(ctx, id)
+	if err != nil {
+		return time.Time{}
+	}
+	return now.Add(time.Duration(remaining-granted) * time.Second)
 }
 
 // hostOf returns the instance with the given key, and its host. The host is nil if the key is not
@@ -119,5 +134,5 @@ func (k *keeper) couldReconnect(h *sweptHost, r *kept.Record) bool {
 		h.silent = k.now
 	}
 	ttl := max(r.Until.Sub(r.Heard)-k.hosts.suspectTime, time.Duration(h.lease.TTL)*time.Second)
-	return k.now.Sub(latest(h.read, h.silent)) >= overdueAfter(ttl)
+	return h.doubted.IsZero() && k.now.Sub(latest(h.read, h.silent)) >= overdueAfter(ttl)
 }

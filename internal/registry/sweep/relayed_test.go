@@ -1,25 +1,15 @@
 package sweep
 
 import (
-	"context"
-	"slices"
 	"testing"
 	"time"
 
 	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry"
 )
-
-// heardAgents lists the leases whose holders a member hears.
-type heardAgents []int64
-
-func (heardAgents) SidecarLeases() []int64 { return nil }
-
-func (a heardAgents) Unheard(_ context.Context, _ Node, leases []int64) ([]int64, bool) {
-	return slices.DeleteFunc(leases, func(id int64) bool { return slices.Contains(a, id) }), true
-}
 
 // startProgram stores the record of h1, whose agent has no services, and a program's instance of web
 // on that host. Both leases are renewed until the test changes f.kept.
@@ -32,12 +22,11 @@ func (f *fixture) startProgram(agentTTL, programTTL time.Duration) (h hostrecord
 	h = hostrecord.Host{Lease: f.kept[0], EarlyDetection: true, History: f.member.View().History.String()}
 	f.record("h1", h)
 	f.register("web", "h1", f.kept[1])
-	f.sweeper.sidecars = heardAgents{h.Lease}
 	f.run(time.Second)
 	return h, f.kept[1]
 }
 
-func (f *fixture) killAgent() { f.kept, f.sweeper.sidecars = nil, heardAgents{} }
+func (f *fixture) killAgent() { f.kept = nil }
 
 func TestProgramsOutliveTheirAgentWhateverTheTTLs(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -96,6 +85,49 @@ func TestProgramsThatDidNotExpireWithTheirAgentAreNotKept(t *testing.T) {
 			f.wantKeys(keyspace.Kept, "")
 		})
 	}
+}
+
+func TestNextRenewalOfTheAgentDecidesOnAShortLease(t *testing.T) {
+	for name, want := range map[string]string{"frozen": "web/h1", "alive": ""} {
+		testSilence(t, name, func(f *fixture) {
+			h, _ := f.startProgram(30*time.Second, 3*time.Second)
+			f.run(30 * time.Second)
+			f.kept = nil
+			f.run(9 * time.Second)
+			f.wantKeys(keyspace.Instances, "")
+			f.wantKeys(keyspace.Kept, "web/h1")
+
+			if name == "alive" { // and dead right afterwards
+				f.done(f.member.RenewLease(f.Context(), h.Lease))
+			}
+			for range 40 {
+				f.run(time.Second)
+				f.wantKeys(keyspace.Kept, want)
+			}
+		})
+	}
+}
+
+func TestKeptInstanceEndsWhenItsHostLosesTheService(t *testing.T) {
+	testSilence(t, "withdrawn", func(f *fixture) {
+		allow := func(services ...string) {
+			grant := enroll.Rights{Services: services}
+			f.change(auth.Change{Group: &enroll.GroupChange{Name: "fleet", Create: true, Replace: true, Grant: grant}})
+		}
+		allow("default/db")
+		f.change(auth.Change{Add: &enroll.Identity{
+			Kind: enroll.Agent, Name: "h1", Key: enroll.Sum([]byte("h1")), Rights: enroll.Rights{Group: "fleet"},
+		}})
+		f.startProgram(testTTL, testTTL) // with credentials of its own
+		f.register("db", "h1", f.lease(), at("10.0.0.1", 81))
+		f.killAgent()
+		f.expire()
+		f.wantKeys(keyspace.Kept, "db/h1 web/h1")
+
+		allow("default/other")
+		f.run(time.Second)
+		f.wantKeys(keyspace.Kept, "web/h1")
+	})
 }
 
 func TestKeptInstanceOfAProgramEnds(t *testing.T) {

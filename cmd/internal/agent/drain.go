@@ -260,18 +260,17 @@ func (d *hostDrain) isAlone(ctx context.Context) bool {
 	})
 }
 
-// A sidecarReport names the sidecars that get traffic at the host's address under their own node
-// names.
+// A sidecarReport lists the sidecars that run at the host's address under their own node names.
 type sidecarReport struct {
-	Serving []string `json:"serving"`
-	Denied  bool     `json:"denied"` // the agent may not read the whole registry
+	Found  []sidecars.Sidecar `json:"found"`
+	Denied bool               `json:"denied"` // the agent may not read the whole registry
 }
 
-// findSidecars is the procedure with which `muster agent maintenance on` checks its result.
-func (d *hostDrain) findSidecars(ctx context.Context, _ struct{}) (report sidecarReport, err error) {
+// findSidecars is the procedure with which `muster agent maintenance` checks its result.
+func (d *hostDrain) findSidecars(ctx context.Context, q maintenanceRequest) (report sidecarReport, err error) {
 	records, _, err := registry.New(registry.Config{Store: d.agent.client}).List(ctx, "", "")
 	if err == nil {
-		_, report.Serving, err = sidecars.At(ctx, d.agent.client, records, d.node)
+		_, report.Found, err = sidecars.At(ctx, d.agent.client, records, d.node, q.For)
 	}
 	if errors.Is(err, sdk.ErrPermissionDenied) {
 		return sidecarReport{Denied: true}, nil

@@ -156,8 +156,9 @@ func maintenanceCommand() *cobra.Command {
 		Long: `Stores in the cluster that this node is in maintenance, until --for has passed or 'maintenance off' ends it. Without an
 argument it shows the current state. 'muster ctl node drain --maintenance' and 'node resume' do the same from any host.
 
-After 'maintenance on' has stored the maintenance, it fails if a sidecar with its own identity still gets traffic
-at this host's address. Another agent at that address counts as another host.`,
+After 'maintenance on' has stored the maintenance, it fails if a sidecar with its own identity listens at this host's
+address and is not drained for about as long. Another agent at that address counts as another host. 'maintenance off'
+names the sidecars that stay drained.`,
 		Example:   "  muster agent maintenance on --for 2h --reason \"new kernel\"\n  muster agent maintenance off",
 		ValidArgs: []string{"on", "off"},
 		Args:      cobra.MatchAll(cobra.MaximumNArgs(1), cobra.OnlyValidArgs),
@@ -166,10 +167,14 @@ at this host's address. Another agent at that address counts as another host.`,
 				return errors.New("nothing was changed: specify 'maintenance on' or 'maintenance off'")
 			}
 			q.Action, q.By = strings.Join(args, ""), cmp.Or(q.By, terminal.Author())
-			if err := r.print(cmd, "maintenance", q); err != nil || q.Action != "on" {
+			if err := r.print(cmd, "maintenance", q); err != nil || q.Action == "" {
 				return err
 			}
-			return checkSidecarsDrained(cmd, &r, q.For)
+			if q.Action == "off" {
+				warnOfDrainedSidecars(cmd, &r, q)
+				return nil
+			}
+			return checkSidecarsDrained(cmd, &r, q)
 		},
 	}
 	r.addFlags(cmd, controlTimeout)
@@ -179,12 +184,12 @@ at this host's address. Another agent at that address counts as another host.`,
 	return cmd
 }
 
-// checkSidecarsDrained returns an error if a sidecar gets traffic although the host is in maintenance.
+// checkSidecarsDrained returns an error if a sidecar can get traffic during the host's maintenance.
 // It only warns if the agent is not allowed to look, or has not been restarted since an upgrade.
-func checkSidecarsDrained(cmd *cobra.Command, r *controlClient, duration time.Duration) error {
+func checkSidecarsDrained(cmd *cobra.Command, r *controlClient, q maintenanceRequest) error {
 	const unchecked = "Warning: could not check for sidecars at this host's address: %v\n"
 	var report sidecarReport
-	switch err := r.call(cmd.Context(), "sidecars", nil, &report); {
+	switch err := r.call(cmd.Context(), "sidecars", q, &report); {
 	case errors.Is(err, errOldAgent):
 		termescape.Fprintf(cmd.ErrOrStderr(), unchecked, err)
 	case err != nil:
@@ -192,15 +197,39 @@ func checkSidecarsDrained(cmd *cobra.Command, r *controlClient, duration time.Du
 	case report.Denied:
 		termescape.Fprintf(cmd.ErrOrStderr(), unchecked, "the agent may not read the whole registry")
 	}
-	if len(report.Serving) == 0 {
+	var exposed []string
+	for _, s := range report.Found {
+		if s.Exposed {
+			exposed = append(exposed, s.Node)
+		}
+	}
+	if len(exposed) == 0 {
 		return nil
 	}
 
-	termescape.Fprintf(cmd.ErrOrStderr(), "A sidecar with its own identity needs its own drain. As an operator, run\n")
-	for _, node := range report.Serving {
-		termescape.Fprintf(cmd.ErrOrStderr(), "  muster ctl node drain %s --maintenance --for %v\n",
-			termescape.ShellWord(node), duration)
+	flags := "--maintenance --for " + q.For.String()
+	if q.Reason != "" {
+		flags += " --reason " + termescape.ShellWord(q.Reason)
 	}
-	return fmt.Errorf("the host is in maintenance, but its address still gets traffic for %s",
-		strings.Join(report.Serving, ", "))
+	termescape.Fprintf(cmd.ErrOrStderr(), "A sidecar with its own identity needs its own drain. As an operator, run\n")
+	for _, node := range exposed {
+		termescape.Fprintf(cmd.ErrOrStderr(), "  muster ctl node drain %s %s\n", termescape.ShellWord(node), flags)
+	}
+	return fmt.Errorf("the host is in maintenance, but its address can still get traffic for %s",
+		strings.Join(exposed, ", "))
+}
+
+// warnOfDrainedSidecars names the sidecars that stay drained, if the agent can find them.
+func warnOfDrainedSidecars(cmd *cobra.Command, r *controlClient, q maintenanceRequest) {
+	var report sidecarReport
+	if r.call(cmd.Context(), "sidecars", q, &report) != nil {
+		return
+	}
+	for _, s := range report.Found {
+		if s.Drained {
+			termescape.Fprintf(cmd.ErrOrStderr(),
+				"Warning: the sidecar %s is still drained by %s. To end that, run as an operator\n"+
+					"  muster ctl node resume %s\n", s.Node, s.By, termescape.ShellWord(s.Node))
+		}
+	}
 }

@@ -11,31 +11,44 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/sdk"
 )
 
-// At returns the nodes of the sidecars that have instances at a host's address, and those of them
-// that get traffic there. The records must come from [registry.Registry.List].
-func At(ctx context.Context, c *sdk.Client, records []registry.Record, host string) (all, serving []string, _ error) {
+// A Sidecar is a node without an agent that has instances at a host's address.
+type Sidecar struct {
+	Node string `json:"node"`
+	// Drained is set if the node is drained, and By is the author of the drain that ends last.
+	Drained bool   `json:"drained"`
+	By      string `json:"by"`
+	// Exposed is set if it can get traffic at the address well before the host's drain ends. A
+	// failing check does not prevent that, because it may pass at any moment.
+	Exposed bool `json:"exposed"`
+}
+
+// At returns a host's address, which is empty if it is unknown, and the sidecars there. The records
+// must come from [registry.Registry.List], and drain is how long the host is being drained for.
+func At(
+	ctx context.Context, c *sdk.Client, records []registry.Record, host string, drain time.Duration,
+) (addr string, found []Sidecar, _ error) {
 	addr, _, err := findAgent(ctx, c, host)
 	if addr == "" || net.ParseIP(addr).IsLoopback() {
-		return nil, nil, err
+		return addr, nil, err
 	}
 
 	var nodes []string
-	serves := map[string]bool{}
+	exposed := map[string]bool{}
 	for _, rec := range records {
 		in := &rec.Instance
-		isThere := slices.ContainsFunc(in.Endpoints, func(e registry.Endpoint) bool { return e.Addr == addr })
-		if in.Node == "" || in.Node == host || (!isThere && in.Addr != addr) {
+		if in.Node == "" || in.Node == host || (!Listens(in, addr) && in.Addr != addr) {
 			continue
 		}
 		nodes = append(nodes, in.Node)
-		if isThere && registry.Effective(in, rec.Health, rec.Override, rec.Suspect).Serving() {
-			serves[in.Node] = true
+		if Listens(in, addr) && !lasts(rec.Override, drain) {
+			exposed[in.Node] = true
 		}
 	}
 
@@ -43,17 +56,40 @@ func At(ctx context.Context, c *sdk.Client, records []registry.Record, host stri
 	for _, node := range slices.Compact(nodes) {
 		other, otherAddr, err := findOtherHost(ctx, c, node, host)
 		if err != nil {
-			return nil, nil, err
+			return "", nil, err
 		}
 		if other == node || otherAddr == addr {
 			continue
 		}
-		all = append(all, node)
-		if serves[node] {
-			serving = append(serving, node)
+
+		// A record has the stronger of two overrides, which need not be the longer.
+		stored, err := c.Get(ctx, registry.NodeOverrideKey(node))
+		if err != nil {
+			return "", nil, err
 		}
+		s := Sidecar{Node: node, Exposed: exposed[node]}
+		if kv, ok := stored.First(); ok {
+			o, _ := registry.DecodeOverride(registry.Ref{}, kv.Value) // on error, o stops traffic
+			s.Drained, s.By, s.Exposed = true, o.By, s.Exposed && !lasts(&o, drain)
+		}
+		found = append(found, s)
 	}
-	return all, serving, nil
+	return addr, found, nil
+}
+
+// Listens reports whether an instance has an endpoint at addr.
+func Listens(in *registry.Instance, addr string) bool {
+	return slices.ContainsFunc(in.Endpoints, func(e registry.Endpoint) bool { return e.Addr == addr })
+}
+
+// lasts reports whether o, which may be nil, stops traffic for about the duration d. The slack lets
+// an operator drain the sidecar first, and then the host for the same duration.
+func lasts(o *registry.Override, d time.Duration) bool {
+	if o == nil || o.Admin == "" || o.IsAgentDrain() {
+		return false
+	}
+	slack := min(d/2, max(d/10, 5*time.Minute))
+	return o.UntilUnix == 0 || time.Until(time.Unix(o.UntilUnix, 0)) >= d-slack
 }
 
 // IsNamedAfter reports whether node has the name of a sidecar of host. That is all that remains of

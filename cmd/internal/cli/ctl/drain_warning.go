@@ -56,14 +56,6 @@ func (v *invocation) warnOfDrainedNode(records []registry.Record, node string) {
 	}
 }
 
-// isDrainedBy reports whether the drain of a node that ends last is known to be the author's.
-func isDrainedBy(ctx context.Context, c *sdk.Client, node, author string) bool {
-	res, _ := c.Get(ctx, registry.NodeOverrideKey(node))
-	kv, _ := res.First()
-	o, err := registry.DecodeOverride(registry.Ref{}, kv.Value)
-	return err == nil && o.By == author
-}
-
 // warnIfNoneHealthy warns unless a healthy instance of a service can take over from the drained
 // ones. A worker gets no traffic, so it can replace only another worker.
 func (v *invocation) warnIfNoneHealthy(name string, records []registry.Record, isDrained func(registry.Record) bool) {

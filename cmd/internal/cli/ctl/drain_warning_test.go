@@ -2,14 +2,18 @@ package ctl
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net/http"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/musterhq/muster/internal/client/await"
 	"github.com/musterhq/muster/internal/keyspace/hostrecord"
 	"github.com/musterhq/muster/internal/registry"
+	"github.com/musterhq/muster/internal/registry/kept"
 	"github.com/musterhq/muster/internal/testutil/must"
 	"github.com/musterhq/muster/internal/testutil/slot"
 	"github.com/musterhq/muster/sdk"
@@ -163,12 +167,47 @@ func TestWaitingHostDrainFailsWhileASidecarGetsTraffic(t *testing.T) {
 	}
 
 	stdout, stderr := f.run("node drain h1 --wait -w json", exitError)
-	if !strings.Contains(stdout, `"changes"`) || !strings.Contains(stderr, "still gets traffic for h1-web\n") ||
+	if !strings.Contains(stdout, `"changes"`) || !strings.Contains(stderr, "still get traffic for h1-web\n") ||
 		!strings.Contains(stderr, "node drain h1-web --wait") || strings.Contains(stderr, "h2") {
 		t.Errorf("got %s%s", stdout, stderr)
 	}
-	f.run("node drain h1-web", 0)
-	f.run("node drain h1 --wait", 0)
+
+	ref := registry.Ref{NS: "default", Svc: "web", ID: "h1-web"}
+	failing := registry.Health{Status: registry.StatusCritical}
+	must.Have(f.client.Put(t.Context(), ref.HealthKey(), failing.Encode()))(t)
+	f.run("node drain h1 --wait", exitError)
+	for _, drain := range []string{"service drain web/h1-web", "node drain h1-web"} {
+		f.run(drain+" --for 10m", 0)
+		f.run("node drain h1 --for 1h --wait", exitError)
+	}
+	f.run("node drain h1-web --for 1h", 0)
+	f.run("node drain h1 --for 1h --wait", 0)
+}
+
+func TestWaitingHostDrainCoversKeptInstances(t *testing.T) {
+	slot.Parallel(t)
+	f := newRegistryFixture(t)
+	endpoints := []registry.Endpoint{{Addr: "127.0.0.1", Port: 80}}
+	in := registry.Instance{NS: "default", Svc: "web", ID: "h1", Node: "h1", Endpoints: endpoints}
+	exists := func(key string) bool { return len(must.Have(f.client.Get(t.Context(), key))(t).KVs) > 0 }
+	for !exists(kept.Key(in.Ref())) { // an overloaded leader can miss the expiry
+		lease := must.Have(f.client.Grant(t.Context(), 3*time.Second))(t).ID
+		stored, err := f.client.Txn(t.Context(), sdk.Txn{Then: []sdk.Op{
+			sdk.OpPut(hostrecord.HostKey("h1"), hostrecord.Encode(hostrecord.Host{Lease: lease})),
+			sdk.OpPut(in.Ref().InstanceKey(), in.Encode(), sdk.WithLease(lease)),
+		}})
+		if err == nil {
+			err = await.Event(t.Context(), f.client, in.Ref().InstanceKey(), stored.Header.Revision, nil)
+		}
+		if err != nil && !errors.Is(err, sdk.ErrLeaseNotFound) {
+			t.Fatal(err)
+		}
+	}
+
+	stdout, _ := f.run("node drain h1 --wait", 0)
+	if strings.Contains(stdout, "nothing runs there") || exists(kept.Key(in.Ref())) {
+		t.Errorf("the drain did not wait for the kept instance: %s", stdout)
+	}
 }
 
 func TestDrainWarnsOnlyOfServicesThatTheUserMayRead(t *testing.T) {

@@ -53,9 +53,9 @@ func nodeChange(
 		// List the instances as they were just before the change. They may be gone by now, because
 		// draining deregisters instances if the store is full.
 		reg := registry.New(registry.Config{Store: client, Workers: true})
-		records, _, err := reg.ListAt(changeCtx, "", "", max(0, c.rev-1))
+		records, listed, err := reg.ListAt(changeCtx, "", "", max(0, c.rev-1))
 		if errors.Is(err, sdk.ErrCompacted) {
-			records, _, err = reg.List(changeCtx, "", "")
+			records, listed, err = reg.List(changeCtx, "", "")
 		}
 		if err != nil {
 			return err
@@ -63,13 +63,26 @@ func nodeChange(
 		if name == "drain" {
 			v.warnOfDrainedNode(records, node)
 		}
-		others, serving, unchecked := sidecars.At(changeCtx, client, records, node)
+		_, others, unchecked := sidecars.At(changeCtx, client, records, node, d.duration)
+		var exposed []string
 		for _, other := range others {
-			if name == "resume" && !isDrainedBy(changeCtx, client, other, d.override(registry.Override{}).By) {
+			if name == "resume" && (!other.Drained || other.By != d.override(registry.Override{}).By) {
 				continue // the printed command would end someone else's drain
 			}
 			v.notef("Warning: the node %s serves at the same address, and needs its own command:\n  %s\n",
-				other, typed.commandLine(v, name, other, typed.local, false))
+				other.Node, typed.commandLine(v, name, other.Node, typed.local, false))
+			if other.Exposed {
+				exposed = append(exposed, other.Node)
+			}
+		}
+		var keptRefs []registry.Ref
+		if name == "drain" {
+			if keptRefs, err = keptOn(changeCtx, client, node, listed); err != nil {
+				return err
+			}
+		}
+		for _, ref := range keptRefs {
+			records = append(records, registry.Record{Ref: ref, Instance: registry.Instance{Node: node}})
 		}
 		records = slices.DeleteFunc(records, func(rec registry.Record) bool { return rec.Instance.Worker })
 		seen := map[string]bool{}
@@ -90,9 +103,12 @@ func nodeChange(
 			}
 			c.summary, c.rev = c.summary+" (nothing runs there now)", 0
 		}
-		err = wait.await(ctx, v, client, services, c.rev)
+		removed, err := wait.awaitRemoval(ctx, client, keptRefs, listed)
+		if err == nil {
+			err = wait.await(ctx, v, client, services, max(c.rev, removed))
+		}
 		if err == nil && name == "drain" && wait.Duration != 0 {
-			err = v.checkSidecarsDrained(node, serving, unchecked)
+			err = v.checkSidecarsDrained(node, exposed, unchecked)
 		}
 		return errors.Join(err, v.print(changesResult{Changes: []changeLine{{args[0], c.summary}}}))
 	})
@@ -100,19 +116,19 @@ func nodeChange(
 	return cmd
 }
 
-// checkSidecarsDrained returns an error if sidecars still get traffic on a drained host, or if the
+// checkSidecarsDrained returns an error if sidecars can get traffic on a drained host, or if the
 // search for them failed with err. A user who may not read the hosts' addresses gets only a warning.
-func (v *invocation) checkSidecarsDrained(node string, serving []string, err error) error {
+func (v *invocation) checkSidecarsDrained(node string, exposed []string, err error) error {
 	switch {
 	case errors.Is(err, sdk.ErrPermissionDenied):
 		v.notef("Warning: could not check for sidecars at the host's address: %s\n", message(err))
 	case err != nil:
 		return wrapFailure(exitError, "the host is drained, but the search for its sidecars failed: %s", err)
-	case len(serving) > 0:
+	case len(exposed) > 0:
 		return &failure{
 			code: exitError,
-			text: node + " is drained, but its address still gets traffic for " + strings.Join(serving, ", "),
-			hint: "a sidecar with its own identity needs its own drain, as shown above",
+			text: node + " is drained, but its address can still get traffic for " + strings.Join(exposed, ", "),
+			hint: "a sidecar with its own identity needs its own drain for as long, as shown above",
 		}
 	}
 	return nil
@@ -130,8 +146,8 @@ warns on standard error of each service that it leaves without a healthy instanc
 sidecar that has its own identity and serves at the host's address. It replaces your own earlier
 drain. The drains of other authors hold, and the command prints the one that ends last.
 
-With --wait, the command drains the host and then fails if such a sidecar still gets traffic.
-Another agent at the same address counts as another host.
+With --wait, the command drains the host and then fails unless each such sidecar is drained for about
+as long. Another agent at the same address counts as another host.
 
 A host can be drained before it registers. With --wait, the command then stores the drain but fails,
 because the name may be mistyped.`,

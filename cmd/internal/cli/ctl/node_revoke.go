@@ -3,12 +3,12 @@ package ctl
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/registry/sidecars"
 )
@@ -28,7 +28,8 @@ for its name. The command requires the root role.
 After the revocation, the command fails if the machine may still have access, and prints the
 commands that end it. That is so if the host's token has uses left, or if a sidecar with its own
 identity has instances at the host's address, or has none and is named like h12-web. The command
-is safe to repeat.
+warns of instances at that address that use other credentials. It is safe to repeat. Run it before
+'node forget', which deletes the address.
 
 A member that is cut off from the majority learns of the revocation only when it catches up. Until
 then, it still serves the identity: serializable reads, snapshots, certificate renewal and a
@@ -68,7 +69,7 @@ func (o *nodeRevokeFlags) run(ctx context.Context, v *invocation, args []string)
 		token = nil
 	}
 
-	var users []string
+	var users []sidecarIdentity
 	if !o.keepSidecars {
 		if users, err = v.sidecarIdentities(ctx, id.Name); err != nil {
 			return wrapFailure(exitError, "the host is revoked, but the search for its sidecars failed: %s", err)
@@ -77,8 +78,11 @@ func (o *nodeRevokeFlags) run(ctx context.Context, v *invocation, args []string)
 	return v.reportRemainingAccess(id.Name, token, users)
 }
 
-// sidecarIdentities returns the user names of a host's sidecars that are not revoked.
-func (v *invocation) sidecarIdentities(ctx context.Context, host string) (users []string, _ error) {
+// A sidecarIdentity is the user name of a likely sidecar, and the reason to take it for one.
+type sidecarIdentity struct{ user, evidence string }
+
+// sidecarIdentities returns a host's sidecars that are not revoked, and warns of what it cannot cover.
+func (v *invocation) sidecarIdentities(ctx context.Context, host string) (users []sidecarIdentity, _ error) {
 	ids, err := v.identities(ctx, enroll.User(enroll.Agent, ""))
 	if err != nil {
 		return nil, err
@@ -91,29 +95,47 @@ func (v *invocation) sidecarIdentities(ctx context.Context, host string) (users 
 	if err != nil {
 		return nil, err
 	}
-	atHost, _, err := sidecars.At(ctx, client, records, host)
+	addr, found, err := sidecars.At(ctx, client, records, host, 0)
 	if err != nil {
 		return nil, err
 	}
-
-	hasAddress := map[string]bool{}
-	for _, rec := range records {
-		if in := &rec.Instance; len(in.Endpoints) > 0 || in.Addr != "" {
-			hasAddress[in.Node] = true
-		}
+	if addr == "" {
+		v.notef("Warning: the address of %s is unknown, so the search for its sidecars went only by their names. "+
+			"Look for others with 'muster ctl identity list --kind agent'.\n", host)
 	}
-	for _, id := range ids {
-		if id.Revoked != 0 {
+
+	atHost, isElsewhere := map[string]bool{}, map[string]bool{}
+	for _, s := range found {
+		atHost[s.Node] = true
+	}
+	for _, rec := range records {
+		in := &rec.Instance
+		if addr != "" && (len(in.Endpoints) > 0 || in.Addr != "") {
+			isElsewhere[in.Node] = !atHost[in.Node]
+		}
+		if _, byAgent := keyspace.LeaseOwner(rec.Lease); byAgent || !sidecars.Listens(in, addr) {
 			continue
 		}
-		isSidecar := slices.Contains(atHost, id.Name)
-		if !hasAddress[id.Name] {
-			if isSidecar, err = sidecars.IsNamedAfter(ctx, client, id.Name, host); err != nil {
-				return nil, err
-			}
+		const clients = "'muster ctl identity list --kind client' shows the clients"
+		switch name := serviceOfRef(rec.Ref) + "/" + rec.Ref.ID; {
+		case in.Node == host: // it may have used the agent's socket, which nothing here shows
+			v.notef("Warning: %s remains if its program has credentials of its own; %s.\n", name, clients)
+		case in.Node == "", atHost[in.Node]:
+			v.notef("Warning: %s remains at the host's address under other credentials; %s.\n", name, clients)
 		}
-		if isSidecar {
-			users = append(users, id.User())
+	}
+
+	for _, id := range ids {
+		switch {
+		case id.Revoked != 0, isElsewhere[id.Name]:
+		case atHost[id.Name]:
+			users = append(users, sidecarIdentity{id.User(), "it has instances at the host's address"})
+		default:
+			if named, err := sidecars.IsNamedAfter(ctx, client, id.Name, host); err != nil {
+				return nil, err
+			} else if named {
+				users = append(users, sidecarIdentity{id.User(), "possibly a sidecar, judging only by its name"})
+			}
 		}
 	}
 	return users, nil
@@ -121,16 +143,16 @@ func (v *invocation) sidecarIdentities(ctx context.Context, host string) (users 
 
 // reportRemainingAccess prints the commands that revoke the token, which may be nil, and the
 // sidecars' identities. It returns an error if there are any.
-func (v *invocation) reportRemainingAccess(host string, token *enroll.Grant, users []string) error {
+func (v *invocation) reportRemainingAccess(host string, token *enroll.Grant, users []sidecarIdentity) error {
 	var remaining, commands, flags []string
 	if token != nil {
 		remaining = append(remaining,
 			fmt.Sprintf("its token %s (%d of %d uses left)", token.ID, token.Uses-token.Used, token.Uses))
 		commands, flags = append(commands, "token revoke "+token.ID), append(flags, "--keep-token")
 	}
-	for _, user := range users {
-		remaining = append(remaining, user+" (a sidecar, judging by its address or name)")
-		commands = append(commands, "identity revoke "+user)
+	for _, s := range users {
+		remaining = append(remaining, s.user+" ("+s.evidence+")")
+		commands = append(commands, "identity revoke "+s.user)
 	}
 	if len(users) > 0 {
 		flags = append(flags, "--keep-sidecars")

@@ -5,6 +5,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/musterhq/muster/internal/keyspace/hostrecord"
+	"github.com/musterhq/muster/internal/registry"
 	"github.com/musterhq/muster/internal/test/e2e/harness"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/internal/testutil/slot"
@@ -50,14 +52,27 @@ func TestHostCommandsFailWhileASidecarWithItsOwnIdentityRemains(t *testing.T) {
 		}
 	}
 
-	follow(harness.RunProgram(t, nil, "", harness.Muster, "agent", "maintenance", "on", "--data-dir", h.Path("agent")).
-		Says(t, 1, "still gets traffic for pay1"), 1)
+	maintenance := func(args ...string) harness.Result {
+		args = append([]string{"agent", "maintenance", "--data-dir", h.Path("agent")}, args...)
+		return harness.RunProgram(t, nil, "", harness.Muster, args...)
+	}
+	follow(maintenance("on", "--reason=kernel").Says(t, 1, "still get traffic for pay1", "--reason kernel"), 1)
 	h.Control(t, "maintenance", "on")
 	harness.AwaitAddresses(t, c.Members[0].DNS, pay, "10.0.0.8")
+	follow(maintenance("off").Says(t, 0, "pay1 is still drained"), 1)
+	harness.AwaitAddresses(t, c.Members[0].DNS, pay, "10.0.0.7", "10.0.0.8")
 
+	in := registry.Instance{NS: "default", Svc: "shop", ID: "app1", Node: "app1"}
+	in.Endpoints = []registry.Endpoint{{Addr: "10.0.0.7", Port: 81}}
+	c.TryCtl(t, "put", in.Ref().InstanceKey(), string(in.Encode())).Says(t, 0)
 	c.Run(t, "node revoke h1 --keep-token --keep-sidecars")
 	c.AwaitIdentity(t, "agent:h1", "revoked")
-	c.TryCtl(t, "node", "revoke", "h1", "--keep-token", "-w", "json").Says(t, 1, "agent:pay1", "agent:h1-old")
+	c.TryCtl(t, "node", "revoke", "h1", "--keep-token", "-w", "json").
+		Says(t, 1, "agent:pay1 (it has instances", "agent:h1-old (possibly", "shop/app1 remains")
 	follow(c.TryCtl(t, "node", "revoke", "h1").Says(t, 1, "uses left", "agent:pay1", "agent:h1-old"), 4)
 	c.Run(t, "node revoke h1")
+	for _, key := range []string{hostrecord.HostKey("h1"), hostrecord.AddressKey("h1")} { // as 'node forget' does
+		c.Run(t, "del "+key)
+	}
+	c.TryCtl(t, "node", "revoke", "h1").Says(t, 1, "the address of h1 is unknown", "agent:h1-far (possibly")
 }

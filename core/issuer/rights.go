@@ -62,7 +62,7 @@ func (i *Issuer) setGroup(
 	response, err := set(ctx, i, v, r, change, func(next *auth.State) func(mvcc.Record) bool {
 		after = next.Group(name)
 		return func(instance mvcc.Record) bool {
-			if old == nil || old.Losers(serviceOf(instance), v.Auth.IsHostLease(instance.Lease()), *after) == nil {
+			if old == nil || old.Losers(serviceOf(instance), *after) == nil {
 				return false
 			}
 			node, _ := keyspace.Claims(instance.Value())

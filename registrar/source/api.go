@@ -36,9 +36,9 @@ type APIConfig struct {
 	MayRead, MayWrite func(ctx context.Context, key string) error
 	// Restores, if set, reports whether the saved services that a user has registered still apply.
 	Restores func(user string) bool
-	// Withdrawn, if set, reports whether a user is known to have lost the permission to write a key.
-	// The API then removes the service that this user has registered there.
-	Withdrawn func(ctx context.Context, user, key string) bool
+	// Withdrawn, if set, reports whether a user has lost the permission to write a key. The service
+	// that this user has registered there is then left out until the permission returns.
+	Withdrawn func(user, key string) (withdrawn, known bool)
 }
 
 // API serves the routes below /v1/agent/services, through which clients register services. The
@@ -60,6 +60,8 @@ type entry struct {
 	user    string // the user who registered the service
 	service registrar.ServiceConfig
 	ref     registry.Ref
+	// suspended is set while the user may not register the service.
+	suspended bool
 }
 
 // unrestored is a saved registration that is not valid at present.
@@ -94,7 +96,7 @@ func (a *API) restore() error {
 		e, err := a.parse(id, old.body)
 		if err == nil {
 			e.user = old.user
-			next[id] = e
+			next[id] = a.review(id, e)
 			continue
 		}
 		if old.err == nil {
@@ -143,8 +145,8 @@ func (a *API) Run(ctx context.Context) error {
 		if err := a.change(a.dropLapsed); err != nil {
 			a.cfg.Logger.Warn("cannot remove services that stayed critical", "error", err)
 		}
-		if err := a.dropWithdrawn(ctx); err != nil {
-			a.cfg.Logger.Warn("cannot remove a service whose grant was withdrawn", "error", err)
+		if err := a.suspendWithdrawn(); err != nil {
+			a.cfg.Logger.Warn("cannot apply a changed grant to a kept service", "error", err)
 		}
 		if a.incomplete() {
 			_ = a.restore() // the method Problems reports any errors
@@ -153,29 +155,49 @@ func (a *API) Run(ctx context.Context) error {
 	return nil
 }
 
-// dropWithdrawn removes the services that their users may no longer register. Those users could not
-// remove them, and they would get traffic for as long as the host may register their services.
-func (a *API) dropWithdrawn(ctx context.Context) (err error) {
-	if a.cfg.Withdrawn == nil {
-		return nil
-	}
+// suspendWithdrawn takes the services that their users may no longer register out of the registry,
+// where those users could not remove them. The definitions stay, so that a service returns with its
+// grant, for example after a restore.
+func (a *API) suspendWithdrawn() error {
 	a.mu.Lock()
 	current := a.mu.entries // a change replaces the map
 	a.mu.Unlock()
 
+	changed := map[string]entry{}
 	for id, e := range current {
-		if !a.cfg.Withdrawn(ctx, e.user, e.ref.InstanceKey()) {
-			continue
+		if now := a.review(id, e); now.suspended != e.suspended {
+			changed[id] = now
 		}
-		a.cfg.Logger.Info("removing a service that its user may no longer register", "id", id, "user", e.user)
-		err = errors.Join(err, a.change(func(entries map[string]entry) error {
-			if entries[id].user == e.user {
-				delete(entries, id)
-			}
-			return nil
-		}))
+	}
+	if len(changed) == 0 {
+		return nil
+	}
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	next := maps.Clone(a.mu.entries)
+	for id, e := range changed {
+		if next[id].user == e.user && next[id].body == e.body {
+			next[id] = e
+		}
+	}
+	err := a.set(next)
+	if err == nil {
+		a.mu.entries = next
 	}
 	return err
+}
+
+// review returns e, suspended if its user's grant is withdrawn.
+func (a *API) review(id string, e entry) entry {
+	if a.cfg.Withdrawn == nil {
+		return e
+	}
+	if withdrawn, known := a.cfg.Withdrawn(e.user, e.ref.InstanceKey()); known && withdrawn != e.suspended {
+		e.suspended = withdrawn
+		a.cfg.Logger.Info("the grant for a kept service has changed", "id", id, "user", e.user, "allowed", !withdrawn)
+	}
+	return e
 }
 
 func (a *API) incomplete() bool {
@@ -214,7 +236,8 @@ func (a *API) change(edit func(map[string]entry) error) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	next := maps.Clone(a.mu.entries)
-	if err := edit(next); err != nil || maps.EqualFunc(next, a.mu.entries, func(a, b entry) bool { return a.body == b.body && a.user == b.user }) {
+	same := func(a, b entry) bool { return a.body == b.body && a.user == b.user && a.suspended == b.suspended }
+	if err := edit(next); err != nil || maps.EqualFunc(next, a.mu.entries, same) {
 		return err
 	}
 	if err := a.saveLocked(next); err != nil {
@@ -233,8 +256,10 @@ func (a *API) change(edit func(map[string]entry) error) error {
 func (a *API) set(entries map[string]entry) error {
 	services := make([]registrar.ServiceConfig, 0, len(entries))
 	for _, e := range entries {
-		e.service.Registrant = e.user
-		services = append(services, e.service)
+		if !e.suspended {
+			e.service.Registrant = e.user
+			services = append(services, e.service)
+		}
 	}
 	return a.cfg.Registrar.Set(APIName, services)
 }

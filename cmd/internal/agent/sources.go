@@ -267,7 +267,7 @@ func (p *serviceAPIPart) start(ctx context.Context, a *agent) error {
 			programs, _ := enroll.ParseLocalUser(user)
 			return hasPort || programs.UnixUser != ""
 		},
-		Withdrawn: a.callers.IsWithdrawn,
+		Withdrawn: func(user, key string) (bool, bool) { return a.callers.IsWithdrawn(ctx, user, key) },
 	})
 	if err != nil {
 		return err

@@ -39,10 +39,10 @@ func AllowsService(patterns []string, pattern string) bool {
 
 // Losers returns who may have registered a host's instance of a service, and could not if next
 // replaced the host's rights r. That is some of its Unix users, or else "" for the host as a whole.
-// The argument byAgent says that the agent has registered the instance.
-func (r Rights) Losers(service string, byAgent bool, next Rights) (names []string) {
+// An instance under the agent's lease counts too, because the agent may keep it for a user.
+func (r Rights) Losers(service string, next Rights) (names []string) {
 	for _, u := range r.UnixUsers {
-		if !byAgent && AllowsService(u.Services, service) && !AllowsService(next.UnixGrant(u.Name).Services, service) {
+		if AllowsService(u.Services, service) && !AllowsService(next.UnixGrant(u.Name).Services, service) {
 			names = append(names, u.Name)
 		}
 	}

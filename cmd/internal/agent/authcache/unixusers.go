@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/cmd/internal/agent/unixuser"
 	"github.com/musterhq/muster/internal/client/localnode"
 	"github.com/musterhq/muster/internal/identity/enroll"
+	"github.com/musterhq/muster/internal/keyspace"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -36,19 +37,27 @@ func (c *Callers) UnixToken(user *unixuser.User) (string, error) {
 	return c.keepLoggedIn(c.unixCaller(name)), nil
 }
 
-// IsWithdrawn reports whether user is one of this host's Unix users, and the cluster has decided that
-// it may not write a key.
-func (c *Callers) IsWithdrawn(ctx context.Context, user, key string) bool {
+// IsWithdrawn reports whether user is one of this host's Unix users, and may not write the key of an
+// instance. The result may be unknown during an outage.
+func (c *Callers) IsWithdrawn(ctx context.Context, user, key string) (withdrawn, known bool) {
 	programs, _ := enroll.ParseLocalUser(user)
 	if programs.UnixUser == "" || c.cfg.Local == nil {
-		return false
+		return false, true
+	}
+	grant := c.cfg.Local.Rights().UnixUser(programs.UnixUser)
+	if grant == nil {
+		return true, true
+	}
+	if own := (keyspace.Host{Services: grant.Services}); own.CheckKey([]byte(key)) == nil {
+		return false, true
 	}
 
+	// Only the cluster knows whether one of the user's roles has the service.
+	ctx, cancel := context.WithTimeout(ctx, 2*fallbackTimeout)
+	defer cancel()
 	err := c.Check(ctx, c.unixCaller(programs.UnixUser), Question{Key: key, Write: true})
-	if errors.Is(err, sdk.ErrUnauthenticated) { // also the result of a race with any change of roles
-		return c.cfg.Local.Rights().UnixUser(programs.UnixUser) == nil
-	}
-	return errors.Is(err, sdk.ErrPermissionDenied)
+	withdrawn = errors.Is(err, sdk.ErrPermissionDenied)
+	return withdrawn, withdrawn || err == nil
 }
 
 // UnixUserOf returns the Unix user as which a context's caller acts, or "".

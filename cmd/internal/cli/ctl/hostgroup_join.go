@@ -116,8 +116,7 @@ func (v *invocation) checkRunningServices(ctx context.Context, group string, hos
 	err = instances.Each(ctx, v.client, func(kv sdk.KV) {
 		node, _ := keyspace.Claims(kv.Value)
 		service := path.Dir(kv.Key[len(keyspace.Instances):])
-		_, byAgent := keyspace.LeaseOwner(int64(kv.Lease))
-		for _, user := range hosts[node].Losers(service, byAgent, groups[i].Rights) {
+		for _, user := range hosts[node].Losers(service, groups[i].Rights) {
 			running[service], needed[user] = true, append(needed[user], service)
 		}
 	})

@@ -252,17 +252,17 @@ func TestGrantsToUnixUsersAreShownAndGuarded(t *testing.T) {
 		return "apply --yes " + harness.WriteFile(t, "settings.yaml", "version: 1\n"+sections+"\nend: true\n")
 	}
 
-	// No agent has registered this instance, so a Unix user may have.
+	// A Unix user may have registered this instance, or left the one of web with the agent.
 	c.Run(t, `put /muster/v1/inst/default/pay/x {"node":"h1"}`)
 	for command, want := range map[string]string{
-		apply("host-groups: {fleet: {services: [web, pay]}}"):            "services that have instances (pay)",
+		apply("host-groups: {fleet: {services: [web, pay]}}"):            "services that have instances (pay, web)",
 		apply("host-groups: {fleet: {unix-users: {a: {role: jobs}}}}"):   "role",
 		apply("host-groups: {fleet: {unix-users: {a: {services: ''}}}}"): "is empty",
 		apply("host-groups: {fleet: {unix-users: {65534: {}}}}"):         "never admit",
 		apply("roles: {}") + " --prune":                                  "has holders (group fleet)",
 
 		"role delete jobs":        "fleet --local-role jobs --unix-user 4000",
-		"host-group join idle h1": "grant idle --services pay --unix-user www",
+		"host-group join idle h1": "grant idle --services pay,web --unix-user www",
 		"host-group grant fleet --local-role root --unix-user www": "cannot be local roles",
 		"host-group grant fleet --role jobs --unix-user www":       "use --local-role",
 		"host-group grant fleet --services db --unix-user=":        "is empty",
@@ -276,7 +276,7 @@ func TestGrantsToUnixUsersAreShownAndGuarded(t *testing.T) {
 
 	c.Run(t, "host-group withdraw fleet --services pay", "host-group withdraw fleet --unix-user 4000")
 	harness.WantText(t, c.Ctl(t, "host-group", "list"), "services=web unix-user=www(services=web)\n")
-	c.Run(t, apply("host-groups: {fleet: {services: web, unix-users: {db: {services: db}}}}"))
+	c.Run(t, apply("host-groups: {fleet: {services: web, unix-users: {db: {services: db}}}}")+" --force")
 	harness.WantText(t, c.Ctl(t, "host-group", "list"), "services=db,web unix-user=db(services=db)\n")
 	c.Run(t, apply("host-groups: {fleet: {services: web, unix-users: {db: {services: [db, mail]}}}}"))
 	const once = "default/web unix-user=db services=default/db,default/mail"

@@ -186,6 +186,11 @@ func TestAUnixUserGainsNothingFromOtherListeners(t *testing.T) {
 	c.Run(t, "host-group withdraw shop"+unixUserFlag())
 	requireCalls(t, "after the withdrawal", false, own)
 	harness.Eventually(t, "the service has left", func() bool { return !isListed() })
+	h.Stop(t)
+	startProtected()
+	harness.WantText(t, h.Log(), "allowed=false") // from the start, and not from the first review
+	c.Run(t, "host-group grant shop --services web"+unixUserFlag())
+	harness.Eventually(t, "the service has returned with its grant", isListed)
 }
 
 // requireRemedies checks that a Unix user with a grant learns how to get the keys below other/.

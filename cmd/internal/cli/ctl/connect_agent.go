@@ -9,7 +9,7 @@ import (
 // findAgent sets g.route if nothing says how to connect, and returns the endpoints to use. It
 // chooses before the first request, because some commands use HTTP or call each endpoint.
 func (g *globals) findAgent(ctx context.Context, endpoints []string) ([]string, error) {
-	hasEndpoints := g.flags.Changed("endpoints") || g.discoveryDomain != "" || g.profileEndpoints
+	hasEndpoints := g.flags.Changed("endpoints") || g.discoveryDomain != "" || g.profileEndpoints || g.ownEndpoints
 	hasCredentials := g.profile != nil || g.access().SetsTLS() || !g.insecureTransport || g.user+g.token != ""
 	if g.isEtcdctl || hasEndpoints || hasCredentials {
 		return endpoints, nil
@@ -32,6 +32,15 @@ func (g *globals) grantAdvice() string {
 		return ""
 	}
 	return g.route.Refusal.Error()
+}
+
+// grantAdviceAtPort is like grantAdvice after a denial, which a grant lifts only if the agent's own
+// port has made it.
+func (g *globals) grantAdviceAtPort(ctx context.Context) string {
+	if g.grantAdvice() == "" || localnode.FindAfterDenial(ctx).Refusal == nil {
+		return ""
+	}
+	return g.grantAdvice()
 }
 
 func agentRefusal(r *localnode.Refusal) error {

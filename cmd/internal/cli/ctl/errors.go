@@ -123,6 +123,9 @@ func report(cmd *cobra.Command, g *globals, err error) error {
 	if hint == "" && errors.Is(err, sdk.ErrUnauthenticated) {
 		hint = g.grantAdvice()
 	}
+	if hint == "" && errors.Is(err, sdk.ErrPermissionDenied) {
+		hint = g.grantAdviceAtPort(cmd.Context())
+	}
 	if hint == "" && errors.Is(err, sdk.ErrUnavailable) {
 		hint = g.enrollAdvice(cmd.Context(), g.endpoints...)
 	}

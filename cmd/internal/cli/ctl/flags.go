@@ -49,6 +49,8 @@ type globals struct {
 	profileSought bool
 	// profileEndpoints is set if the endpoints come from a profile.
 	profileEndpoints bool
+	// ownEndpoints is set if they come from a command's argument.
+	ownEndpoints bool
 	// route is nil unless the command has looked for the host's agent.
 	route *localnode.Route
 

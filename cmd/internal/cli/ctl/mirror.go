@@ -126,6 +126,7 @@ The number of changes applied is printed every 30 seconds. To resume after an in
 func (v *invocation) forDestination(to *globals, endpoint string) *invocation {
 	to.endpoints, to.flags = []string{endpoint}, &pflag.FlagSet{}
 	to.profileSought = true // the source's profile is not for the destination
+	to.ownEndpoints = true
 	to.debug, to.commandTimeout, to.dialTimeout = v.g.debug, v.g.commandTimeout, v.g.dialTimeout
 	to.keepAliveTime, to.keepAliveTimeout, to.maxReceiveBytes = v.g.keepAliveTime, v.g.keepAliveTimeout, v.g.maxReceiveBytes
 	return &invocation{cmd: v.cmd, g: to, in: v.in, out: v.out, err: v.err}

@@ -39,21 +39,21 @@ func newHostAddr(c *sdk.Client, endpoints []registry.Endpoint) hostAddr {
 func (h *hostAddr) find(ctx context.Context, c *sdk.Client) (string, error) {
 	var callErr error
 	h.reach.Outbound = func(host string) (netip.Addr, error) { return registry.RouteSource(ctx, host) }
-	limit := func() (context.Context, context.CancelFunc) {
+	limit := func(ctx context.Context) (context.Context, context.CancelFunc) {
 		if h.current != "" { // the previous answer will do
 			return context.WithTimeout(ctx, registryTimeout)
 		}
 		return context.WithCancel(ctx)
 	}
 	h.reach.Agent = func() (localnode.Agent, error) {
-		ctx, cancel := limit()
+		ctx, cancel := limit(ctx)
 		defer cancel()
 		agent, err := registry.SocketAgent(ctx, c)
 		callErr = cmp.Or(callErr, err)
 		return agent, err
 	}
 	h.reach.Members = func() ([]string, error) {
-		ctx, cancel := limit()
+		ctx, cancel := limit(ctx)
 		defer cancel()
 		members, err := h.members.Get(pulse.Of(c.Conn()), func() ([]sdk.Member, error) { return c.MemberList(ctx) })
 		if err != nil {
@@ -63,7 +63,7 @@ func (h *hostAddr) find(ctx context.Context, c *sdk.Client) (string, error) {
 		return registry.Whereabouts(members)
 	}
 
-	addr, err := h.reach.Host()
+	addr, err := h.reach.Host() //nolint:contextcheck // its name lookup has a short limit
 	switch {
 	case err == nil:
 		return addr, nil

@@ -166,5 +166,6 @@ func (r *Registrar) NodeAddr(ctx context.Context) (string, error) {
 	}
 	// r.resolver keeps state that belongs to the reconciler's goroutine.
 	direct := func(ctx context.Context, request func(context.Context) error) error { return request(ctx) }
-	return r.newResolver(ctx, cfg.Store.Endpoints, direct).resolve(cfg.Node.Addr)
+	own := r.newResolver(ctx, cfg.Store.Endpoints, direct)
+	return own.resolve(cfg.Node.Addr) //nolint:contextcheck // its name lookup has a short limit
 }

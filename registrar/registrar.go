@@ -262,7 +262,7 @@ func (r *Registrar) run(ctx context.Context) {
 	lastLogged, verifications := "", int64(0)
 	for ctx.Err() == nil {
 		// Resolve the addresses first, so that the checks run even if the store is unreachable.
-		resolveErr := r.resolveAddrs()
+		resolveErr := r.resolveAddrs() //nolint:contextcheck // the resolver has the registrar's context
 		if localnode.RefusalOf(resolveErr) != nil {
 			resolveErr = accessError{nameServices(resolveErr, r.definitions())}
 		}
@@ -298,7 +298,7 @@ func (r *Registrar) run(ctx context.Context) {
 			next = minTime(next, time.Now().Add(time.Second))
 		}
 		r.publish(draining && done, resolveErr)
-		r.publishLease()
+		r.publishLease() //nolint:contextcheck // the resolver has the registrar's context
 		r.publishOutcome(verifications)
 		if claiming {
 			r.answerClaim()

@@ -79,7 +79,7 @@ func (*socketPart) start(ctx context.Context, a *agent) error {
 	if a.socket == nil {
 		return nil
 	}
-	serve, requests := a.etcd.ServeSocket(unixuser.Listen(a.socket, a.log))
+	serve, requests := a.etcd.ServeSocket(unixuser.Listen(a.socket, a.log)) //nolint:contextcheck // Close ends it
 	a.serveHTTP(ctx, requests, budgeted{a.etcd.SocketHandler(http.HandlerFunc(a.serveSocketAPI))})
 	a.report(func() partStatus {
 		s := partStatus{Name: socketPartName, Summary: "open"}

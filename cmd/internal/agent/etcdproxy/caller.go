@@ -88,7 +88,7 @@ func (p *Proxy) callerOf(ctx context.Context) (c caller) {
 		qualifies := c.token == "" && from.local && p.cfg.Callers.Qualifies(header)
 		if from.user != nil {
 			var token string
-			token, c.refusal = p.cfg.Callers.UnixToken(from.user)
+			token, c.refusal = p.cfg.Callers.UnixToken(from.user) //nolint:contextcheck // calls share a lookup
 			if qualifies {
 				c.token = token
 			}

@@ -43,7 +43,7 @@ func (p *Proxy) ServeSocket(l net.Listener) (serve func(), requests net.Listener
 func (p *Proxy) SocketHandler(api http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		from := access.NetConn(q.Context()).RemoteAddr().(clientAddr)
-		token, err := p.cfg.Callers.UnixToken(from.user)
+		token, err := p.cfg.Callers.UnixToken(from.user) //nolint:contextcheck // calls share a lookup
 		if err != nil {
 			httpx.WriteJSON(w, http.StatusForbidden, httpx.ErrorBody{Error: describeRefusal(err, q)})
 			return

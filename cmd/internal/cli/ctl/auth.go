@@ -67,8 +67,8 @@ func grantRootRole(ctx context.Context, v *invocation) error {
 }
 
 const warningUnconfined = `Warning: without authentication, enrolled hosts are not confined.
-Every enrolled machine can change all keys. The agents close their sockets, so the services that
-programs have registered there leave DNS. Their TCP ports serve only lookups, unless they have
+Every enrolled machine can change all keys. The agents close their sockets, so sidecars and
+programs with leases there leave DNS. Their TCP ports serve only lookups, unless they have
 --allow-insecure. Clients without a certificate are refused, and no machine can enroll.
 To undo this, run
   muster ctl auth enable

@@ -116,7 +116,7 @@ func TestKeptInstanceEndsWhenItsHostLosesTheService(t *testing.T) {
 		}
 		allow("default/db")
 		f.change(auth.Change{Add: &enroll.Identity{
-			Kind: enroll.Agent, Name: "h1", Key: enroll.Sum([]byte("h1")), Rights: enroll.Rights{Group: "fleet"},
+			Kind: enroll.Agent, Name: "h1", Key: enroll.Sum([]byte("h1")), Group: "fleet",
 		}})
 		f.startProgram(testTTL, testTTL) // with credentials of its own
 		f.register("db", "h1", f.lease(), at("10.0.0.1", 81))

@@ -161,13 +161,13 @@ func (v *invocation) reportRemainingAccess(host string, token *enroll.Grant, use
 		return nil
 	}
 
-	var global string
+	var global strings.Builder
 	for _, f := range typedFlags(v.cmd.InheritedFlags()) {
-		global += " " + f.words
+		global.WriteString(" " + f.words)
 	}
 	v.notef("To end the machine's remaining access, run\n")
 	for _, command := range commands {
-		v.notef("  muster ctl %s%s\n", command, global)
+		v.notef("  muster ctl %s%s\n", command, global.String())
 	}
 	return &failure{
 		code: exitError,

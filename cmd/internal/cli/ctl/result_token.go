@@ -46,9 +46,11 @@ func newRightsRow(r enroll.Rights) rightsRow {
 func (r rightsRow) summary() string {
 	all := prefixed("group=", r.Group) + prefixed(" roles=", strings.Join(r.Roles, ",")) + prefixed(" services=", strings.Join(r.Services, ",")) +
 		prefixed(" local-roles=", strings.Join(r.LocalRoles, ","))
+	var users []string
 	for _, u := range r.UnixUsers {
-		all += " unix-user=" + summarizeUnixUser(u)
+		users = append(users, " unix-user="+summarizeUnixUser(u))
 	}
+	all += strings.Join(users, "")
 	if r.FreeAfter > 0 {
 		all += " ephemeral"
 	}

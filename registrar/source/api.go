@@ -175,17 +175,23 @@ func (a *API) suspendWithdrawn() error {
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	next := maps.Clone(a.mu.entries)
+	next, returning := maps.Clone(a.mu.entries), map[string]unrestored{}
 	for id, e := range changed {
-		if next[id].user == e.user && next[id].body == e.body {
+		switch {
+		case next[id].user != e.user || next[id].body != e.body: // it was replaced meanwhile
+		case e.suspended:
 			next[id] = e
+		default: // another source may have defined it meanwhile, which the method restore checks
+			delete(next, id)
+			returning[id] = unrestored{entry: e}
 		}
 	}
-	err := a.set(next)
-	if err == nil {
-		a.mu.entries = next
+	if err := a.set(next); err != nil {
+		return err
 	}
-	return err
+	a.mu.entries = next
+	maps.Copy(a.mu.unrestored, returning)
+	return nil
 }
 
 // review returns e, suspended if its user's grant is withdrawn.

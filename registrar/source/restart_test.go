@@ -7,8 +7,10 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -28,6 +30,7 @@ type host struct {
 	files, state string
 	addr         string
 	denied       bool
+	withdrawn    atomic.Value // the service that its user may not register
 
 	reg  *registrar.Registrar
 	dir  *Dir
@@ -62,7 +65,10 @@ func (h *host) restart() {
 		return nil
 	}
 	h.dir = ResumeDir(h.files, filepath.Join(h.state, "dir"), h.reg, log)
-	h.api, err = OpenAPI(APIConfig{Registrar: h.reg, Logger: log, File: filepath.Join(h.state, "api"), MayRead: permit, MayWrite: permit})
+	h.api, err = OpenAPI(APIConfig{
+		Registrar: h.reg, Logger: log, File: filepath.Join(h.state, "api"), MayRead: permit, MayWrite: permit,
+		Withdrawn: func(_, key string) (bool, bool) { return path.Base(path.Dir(key)) == h.withdrawn.Load(), true },
+	})
 	must.Do(h, err)
 	h.mux = http.NewServeMux()
 	must.Do(h, h.api.Mount(func(pattern string, handler http.Handler) error {
@@ -140,6 +146,28 @@ func TestRestartKeepsWhichSourceWins(t *testing.T) {
 		h.request(204, "DELETE", "web", "")
 		h.dir.Reload()
 		h.keeps("web:2/0", "")
+	})
+}
+
+func TestAServiceLeavesAndReturnsWithItsGrant(t *testing.T) {
+	onHost(t, func(h *host) {
+		withdraw := func(service string) {
+			h.withdrawn.Store(service)
+			time.Sleep(2 * sweepEvery)
+			synctest.Wait()
+		}
+		h.request(200, "PUT", "db", `{"ports": {"http": 1}}`)
+		h.request(200, "PUT", "web", `{"ports": {"http": 2}}`)
+		withdraw("web")
+		h.keeps("db:1/0", "")
+
+		// A service that cannot return holds up no other change.
+		h.write("web.yaml", "{name: web, ports: {http: 3}}")
+		withdraw("db")
+		h.has("web:3/0", "already defined")
+		h.write("web.yaml", "")
+		withdraw("")
+		h.keeps("db:1/0 web:2/0", "")
 	})
 }
 

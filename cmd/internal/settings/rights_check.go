@@ -50,7 +50,7 @@ func (p *rightsPlanner) checkWithCluster(ctx context.Context) error {
 // guardServices refuses to withdraw the services that run under a role or a group. The cluster does
 // not say which holder has registered an instance, so a doubtful case gets only a warning.
 func (p *rightsPlanner) guardServices(o object, running []string) {
-	who, lost, doubtful := "the host group "+o.name, running, []string(nil)
+	who, lost, doubtful := "the host group "+o.name+", or one of its Unix users,", running, []string(nil)
 	if o.section == Roles {
 		who, lost = "holders of the role "+o.name, nil
 		for _, service := range running {

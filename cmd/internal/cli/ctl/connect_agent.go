@@ -2,8 +2,10 @@ package ctl
 
 import (
 	"context"
+	"errors"
 
 	"github.com/musterhq/muster/internal/client/localnode"
+	"github.com/musterhq/muster/sdk"
 )
 
 // findAgent sets g.route if nothing says how to connect, and returns the endpoints to use. It
@@ -41,6 +43,16 @@ func (g *globals) grantAdviceAtPort(ctx context.Context) string {
 		return ""
 	}
 	return g.grantAdvice()
+}
+
+// cameFromSocket reports whether err is the answer of the socket on which the user has a grant, and
+// not that of a mirror's destination.
+func (g *globals) cameFromSocket(err error) bool {
+	if g.route == nil || !g.route.Granted {
+		return false
+	}
+	e, ok := errors.AsType[*sdk.Error](err)
+	return !ok || e.Endpoint == "" || e.Endpoint == g.route.Endpoint
 }
 
 func agentRefusal(r *localnode.Refusal) error {

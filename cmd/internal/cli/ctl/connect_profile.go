@@ -209,7 +209,7 @@ func (g *globals) completeMessage(err error) string {
 func (g *globals) profileAdvice(err error) string {
 	p := g.profile
 	if p == nil {
-		if g.route != nil && g.route.Granted && message(err) == rpctypes.ErrorDesc(rpctypes.ErrGRPCPermissionDenied) {
+		if g.cameFromSocket(err) && message(err) == rpctypes.ErrorDesc(rpctypes.ErrGRPCPermissionDenied) {
 			return adviceUnixRole
 		}
 		if errors.Is(err, sdk.ErrUnavailable) && g.guessesEndpoint() && needsSudo() {

@@ -28,7 +28,9 @@ func TestDeadProgramsBecomeSuspectAndKeepTheirLeases(t *testing.T) {
 	o := observe(t, sdk.Config{Endpoints: []string{member}, TLS: user.Config(t)})
 	secure := append(at(member), "MUSTER_CACERT="+user.CA, "MUSTER_CERT="+user.Cert, "MUSTER_KEY="+user.Key)
 	agent, unix := cluster.FreeAddr(t), "unix://"+t.TempDir()+"/s"
-	startAgent(t, "h1", agent+","+unix, nil, append(user.ClientFlags(""), "--endpoints="+member)...)
+	// The cluster has no authentication, so the agent must lend its certificate on the TCP port.
+	flags := append(user.ClientFlags(""), "--endpoints="+member, "--allow-insecure")
+	startAgent(t, "h1", agent+","+unix, nil, flags...)
 
 	for route, env := range map[string][]string{"tls": secure, "agent": at(agent), "unix": at(unix)} {
 		startPrograms(t, "healthy-"+route, 1, env)

@@ -153,7 +153,7 @@ func TestAServiceLeavesAndReturnsWithItsGrant(t *testing.T) {
 	onHost(t, func(h *host) {
 		withdraw := func(service string) {
 			h.withdrawn.Store(service)
-			time.Sleep(2 * sweepEvery)
+			<-time.After(2 * sweepEvery)
 			synctest.Wait()
 		}
 		h.request(200, "PUT", "db", `{"ports": {"http": 1}}`)

@@ -98,7 +98,7 @@ func (p *Proxy) routeConn(conn net.Conn, port Port, calls, requests *handoff) {
 		pki.Drain(conn)
 		return
 	}
-	c.addr.withoutAuth = port.refusalWithoutAuth(c.addr)
+	c.addr.withoutAuth = port.refusalWithoutAuth(conn, c.addr)
 	to, client := requests, net.Conn(c)
 	if c.addr.withoutAuth != nil {
 		client = access.Guard(c, p.cfg.Callers.AuthState)

@@ -3,6 +3,7 @@ package etcdproxy
 import (
 	"context"
 	"errors"
+	"net"
 	"net/http"
 	"slices"
 
@@ -19,15 +20,16 @@ import (
 // member learns first that authentication has been disabled. The same holds for the clients of the
 // agent's socket, and for those of Port.LocalRefusal.
 
-// refusalWithoutAuth returns the error for a client while authentication is disabled, or nil.
-func (port Port) refusalWithoutAuth(from clientAddr) error {
+// refusalWithoutAuth returns the error for a client while authentication is disabled, or nil. raw is
+// its connection below TLS.
+func (port Port) refusalWithoutAuth(raw net.Conn, from clientAddr) error {
 	certified := from.tls != nil && len(from.tls.ConnectionState().VerifiedChains) > 0
 	switch {
 	case from.user != nil:
 		return ErrSocketClosed
 	case certified || port.AllowInsecure || from.called.Network() == "unix":
 		return nil
-	case access.IsRemote(from.conn):
+	case access.IsRemote(raw):
 		return access.ErrProxyAuthDisabled
 	}
 	return port.LocalRefusal

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc"
@@ -15,7 +16,9 @@ import (
 	"github.com/musterhq/muster/cmd/internal/support/connect"
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/internal/base/termescape"
+	"github.com/musterhq/muster/internal/identity/enroll"
 	"github.com/musterhq/muster/internal/protocol/clientinfo"
+	"github.com/musterhq/muster/internal/protocol/enrolladmin"
 	"github.com/musterhq/muster/internal/protocol/pulse"
 	"github.com/musterhq/muster/internal/protocol/relayed"
 	"github.com/musterhq/muster/internal/registry"
@@ -27,6 +30,9 @@ const (
 	ownTicketFile     = "user.ticket"
 	defaultTicketFile = "default-user.ticket"
 )
+
+// rightsTimeout lets a refusal reach a client within the second for which that waits.
+const rightsTimeout = 400 * time.Millisecond
 
 // callerConfig holds the access settings of the agent's HTTP ports.
 type callerConfig struct {
@@ -63,7 +69,7 @@ func (a *agent) openCallers(ctx context.Context, store sdk.Config) (err error) {
 		File: a.cfg.path("permits"), AuthStatus: a.authStatus, Pushed: authcache.Pushed(pulse.Of(a.client.Conn())),
 		Silence: a.silence,
 		Version: a.cache.revision, History: a.history,
-		Usual: authcache.Question{Key: registry.Prefix}, Logger: a.log, Local: a.local(),
+		Usual: authcache.Question{Key: registry.Prefix}, Logger: a.log, Local: a.local(ctx),
 	}, a.client, user)
 	store.Username, store.Password, store.PasswordFrom, store.Tokens = "", "", nil, a.callers
 	store.Internal.Dial = append(slices.Clone(store.Internal.Dial), relayed.DialOption(),
@@ -77,12 +83,17 @@ func (a *agent) openCallers(ctx context.Context, store sdk.Config) (err error) {
 }
 
 // local describes the local roles of an enrolled host. It returns nil for any other.
-func (a *agent) local() *authcache.Local {
+func (a *agent) local(ctx context.Context) *authcache.Local {
 	if a.identity == nil {
 		return nil
 	}
 	return &authcache.Local{
 		Token: a.localToken, Node: a.identity.Name(), Rights: a.identity.Rights, Revocation: a.revocation,
+		ReadRights: func() (enroll.Rights, error) {
+			ctx, cancel := context.WithTimeout(ctx, rightsTimeout)
+			defer cancel()
+			return enrolladmin.Call(ctx, a.client.Conn(), enrolladmin.IdentityRights, enroll.Empty{})
+		},
 		OnPort: a.cfg.servesLocalRolesOnPort(), Admission: a.admission,
 		Hosts: slices.DeleteFunc(slices.Clone(a.cfg.callers.hosts), func(name string) bool { return name == "*" }),
 	}

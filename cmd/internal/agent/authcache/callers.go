@@ -43,6 +43,7 @@ type Callers struct {
 	local    *Caller     // has the local roles; nil without Config.Local
 	// unixUsers maps the name of each Unix user that has been admitted to its *Caller.
 	unixUsers sync.Map
+	latest    latestRights
 	guesses   *guessLimit
 	// The table verified holds the callers whose passwords the cluster has accepted. The cache
 	// attempts holds those with other passwords.

@@ -23,6 +23,8 @@ type Local struct {
 	Node  string
 	// Rights returns the host's rights, as far as the agent knows them.
 	Rights func() enroll.Rights
+	// ReadRights asks the cluster for them.
+	ReadRights func() (enroll.Rights, error)
 	// Revocation returns why the cluster refuses the host, or "".
 	Revocation func() string
 	// OnPort is set if a TCP port gives the local roles to every user of the host.

@@ -3,6 +3,8 @@ package authcache
 import (
 	"context"
 	"errors"
+	"sync"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -30,11 +32,44 @@ func (c *Callers) UnixToken(user *unixuser.User) (string, error) {
 
 	rights, name := local.Rights(), user.Name()
 	if rights.UnixUser(name) == nil {
-		if name = user.Retry(); rights.UnixUser(name) == nil {
+		name = user.Retry()
+		if c.tracker.lastError() == nil {
+			rights = c.latest.read(local)
+		}
+		if rights.UnixUser(name) == nil {
 			return "", &localnode.Refusal{User: name, Node: local.Node, Group: rights.Group}
 		}
 	}
 	return c.keepLoggedIn(c.unixCaller(name)), nil
+}
+
+// rightsGap is the shortest time between two requests of latestRights.
+const rightsGap = 20 * time.Millisecond
+
+// latestRights reads the host's rights before a refusal, because the agent hears of a grant only after
+// a moment, and a script uses it at once. Concurrent refusals share one request.
+type latestRights struct {
+	mu     sync.Mutex
+	began  time.Time // of the last request
+	rights enroll.Rights
+	err    error
+}
+
+// read returns rights that are no older than the call, or else those that the agent knows.
+func (l *latestRights) read(local *Local) enroll.Rights {
+	called := time.Now()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.began.Before(called) {
+		<-time.After(time.Until(l.began.Add(rightsGap)))
+		l.began = time.Now()
+		l.rights, l.err = local.ReadRights()
+	}
+
+	if l.err != nil {
+		return local.Rights()
+	}
+	return l.rights
 }
 
 // IsWithdrawn reports whether user is one of this host's Unix users, and may not write the key of an

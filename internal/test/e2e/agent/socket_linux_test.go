@@ -137,7 +137,7 @@ func TestAUnixUserGainsNothingFromOtherListeners(t *testing.T) {
 		"user grant-role other other", "host-group grant shop --local-role shop",
 		"host-group grant shop --services web --local-role own"+unixUserFlag())
 	own := withoutConsul(writes(socket, "own"))
-	awaitCalls(t, true, own)
+	requireCalls(t, "right after the grant", true, own)
 	name := "local:h1:" + must.Get(user.Current()).Username
 	harness.WantText(t, c.Ctl(t, "explain", "key", "own/k"), "by "+name+"@")
 	requireCalls(t, "with the agent's role", false, withoutConsul(secretReads(socket)))
